@@ -17,19 +17,22 @@ EDGES = {
     "tinykv-sync": set(),
     "tinykv-raft": set(),
     "tinykv-proto": set(),
+    "tinykv-tls": set(),
+    "tinykv-access": {"keys"},
     "tinykv-lsm": {"env", "sync"},
     "tinykv-wal": {"env", "raft"},
     "tinykv-engine": {"env", "sync", "wal", "lsm", "raft"},
     "tinykv-replica": {"raft", "wal", "lsm", "keys"},
-    "tinykv-node": {"replica", "engine", "wal", "lsm", "raft", "env", "proto"},
-    "tinykv-client": {"proto", "keys"},
-    "tinykv-command": {"keys"},
+    "tinykv-node": {"replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
+    "tinykv-client": {"proto", "keys", "tls"},
+    "tinykv-transaction": {"keys"},
+    "tinykv-command": {"keys", "transaction"},
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
-EDGES["tinykv-redis"] = {"client", "command", "keys", "node", "env"}
-EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis"}
+EDGES["tinykv-redis"] = {"client", "command", "keys", "node", "env", "tls", "access"}
+EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
-EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement"}
+EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access"}
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
@@ -43,8 +46,10 @@ EDGES["tinykv-engine-shuttle"] = {"env", "wal", "raft", "sync-shuttle", "lsm-shu
 # What may not even be reached through others (normal and build dependencies).
 UNREACHABLE = {
     "tinykv-keys": {"tokio", "tonic", "prost"},
+    "tinykv-access": {"tokio", "tonic", "prost"},
     "tinykv-raft": {"tokio", "tonic", "prost"},
     "tinykv-replica": {"tokio", "tonic", "prost"},
+    "tinykv-transaction": {"tokio", "tonic", "prost"},
     "tinykv-command": {"tokio", "tonic", "prost"},
     "tinykv-lsm": {"tokio", "tonic", "prost"},
     "tinykv-wal": {"tokio", "tonic", "prost"},
@@ -55,8 +60,10 @@ PURE = r"std::fs|std::thread|std::net|Instant::now|SystemTime|\bHashMap\b|\bHash
 SHELLED = r"std::fs|std::thread::(spawn|sleep)|std::net|Instant::now|SystemTime|\brand::"
 BANNED = {
     "proto/keys/src": PURE,
+    "store/access/src": PURE,
     "store/raft/src": PURE,
     "store/replica/src": PURE,
+    "store/transaction/src": PURE,
     "store/command/src": PURE,
     "store/lsm/src": SHELLED,
     "store/wal/src": SHELLED,

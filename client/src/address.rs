@@ -61,7 +61,7 @@ pub enum AddressError {
     },
     /// Something other than `http://` stands before the host.
     #[error(
-        "`{address}`: placement is not served over {scheme}; give host:port, such as {suggestion}"
+        "`{address}`: an address does not begin with {scheme}://; give host:port, such as {suggestion}"
     )]
     Scheme {
         /// What was given.

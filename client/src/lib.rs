@@ -34,6 +34,7 @@
 //! * the shell: connections, the stream that many calls to a store share, the driver of a call.
 //! * [`placement`]: the link to the placement driver, public for TinyKV's own programs alone.
 //! * [`RawClient`], and [`blocking`] around it.
+//! * [`TransactionClient`], for transactions over all keys.
 
 pub mod routing;
 
@@ -57,18 +58,27 @@ pub mod placement;
 
 mod raw;
 
+mod leader_calls;
+mod transaction;
+
 pub mod blocking;
 
 pub use address::{Address, AddressError, PlacementAddresses};
 pub use attempts::{Attempt, AttemptLog, Tried};
 pub use bytes::Bytes;
 pub use error::{BatchError, Conflict, Doubt, Error, FailedPart, RangeError, Reason};
+pub use leader_calls::LeaderCalls;
 pub use range::{Checksum, Scan};
 pub use raw::{
     Condition, EncodedTransaction, Expired, Expiring, Expiry, ExpiryScan, Location, Options,
-    PutOptions, RawClient, ScanStream, Swap, TransactError,
+    PutOptions, RawClient, ScanStream, Swap, TransactError, WriteBatch,
 };
 pub use route_fallback::{OwnStore, RouteFallback};
+pub use tinykv_tls::{Credentials, Tls, TlsError};
+pub use transaction::{
+    HeldLock, History, Hold, Snapshot, Timestamp, Transaction, TransactionClient, TransactionError,
+    TransactionOptions, TransactionScan, TransactionState,
+};
 pub use walk::Direction;
 
 /// The former name of [`AttemptLog`].

@@ -5,9 +5,11 @@
 //! go on where it was.
 
 use bytes::Bytes;
+use tinykv_keys::check_key;
 use tinykv_proto::kvrpcpb::{self, KeyRange, KvPair};
 use tinykv_proto::store::{RawCountRequest, RawCountResponse};
 
+use crate::error::{Error, Reason};
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
 use crate::wire::Ask;
@@ -199,7 +201,7 @@ impl Scan {
 }
 
 /// The first key after those that begin with a prefix; empty if there is none.
-fn prefix_end(prefix: &[u8]) -> Bytes {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xFF {
@@ -208,6 +210,14 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
         }
     }
     Bytes::from(end)
+}
+
+/// Refuses a bound that is longer than a key can be; an empty one is no bound.
+pub(crate) fn check_bound(bound: &[u8]) -> Result<(), Error> {
+    match check_key(bound) {
+        Err(tinykv_keys::LimitError::EmptyKey) | Ok(()) => Ok(()),
+        Err(error) => Err(Error::before(Reason::Invalid(error))),
+    }
 }
 
 /// The pages of a scan. Each is a snapshot of its region.

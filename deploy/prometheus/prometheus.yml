@@ -1,4 +1,8 @@
 # Scrapes three placement members and three stores. Replace the targets by your hosts.
+# With TLS, run `tinykv-ctl user add prometheus --token` and add to each job:
+#   scheme: https
+#   tls_config: { ca_file: ca.crt }
+#   authorization: { credentials_file: prometheus.token }
 global:
   scrape_interval: 5s
 

@@ -30,3 +30,7 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} drops Raft messages: it cannot keep up"
+      - alert: TinykvCertificateExpires
+        expr: tinykv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        annotations:
+          summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 30 days"

@@ -10,7 +10,7 @@
 //! be replicated first, or refuses the report; once that is applied,
 //! [`Coordinator::on_region_heartbeat`] takes the report over and returns orders. Planning is
 //! likewise: [`Coordinator::plan_if_due`] returns decisions, the owner gets ids for each, and
-//! [`Coordinator::admit`] begins its operator. [`Coordinator::nudge`] is for the passing of time.
+//! [`Coordinator::admit`] begins its operator. [`Coordinator::resend_orders`] is for the passing of time.
 //!
 //! All of this is volatile: it ends with the leadership. So do operators asked for by hand; what
 //! they had done stays, and [`Coordinator::find`] knows nothing of them afterwards.
@@ -289,12 +289,12 @@ impl Coordinator {
     pub fn admit_manual(
         &mut self,
         region: GroupId,
-        wish: &Manual,
+        request: &Manual,
         ids: OperatorIds,
         settings: &Settings,
         now: Duration,
     ) -> Result<Option<Order>, ManualRefusal> {
-        let decision = decide(&self.view, settings, region, wish, now)?;
+        let decision = decide(&self.view, settings, region, request, now)?;
         Ok(self.admit(decision, ids, settings, now))
     }
 
@@ -314,7 +314,7 @@ impl Coordinator {
     }
 
     /// Ends operators that took too long, and repeats orders nobody has shown an effect of.
-    pub fn nudge(&mut self, settings: &Settings, now: Duration) -> Vec<Order> {
+    pub fn resend_orders(&mut self, settings: &Settings, now: Duration) -> Vec<Order> {
         let waiting: Vec<GroupId> = self
             .view
             .operators

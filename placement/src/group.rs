@@ -48,7 +48,7 @@ pub(crate) struct Group {
 
 /// Who leads, as far as this member knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Office {
+pub(crate) struct KnownLeader {
     /// The latest term this member knows.
     pub(crate) term: Term,
     /// Its leader.
@@ -121,9 +121,9 @@ impl Group {
     }
 
     /// Who leads.
-    pub(crate) fn office(&self) -> Office {
+    pub(crate) fn known_leader(&self) -> KnownLeader {
         let peer = self.platform.peer();
-        peer.map_or_else(Office::default, |peer| Office {
+        peer.map_or_else(KnownLeader::default, |peer| KnownLeader {
             term: peer.term,
             leader: peer.leader,
             leads: peer.leads,
@@ -141,7 +141,7 @@ impl Group {
     /// Why it was not taken, as a clause; it may be taken again.
     pub(crate) async fn change_members(&self, step: Step, term: Term) -> Result<(), String> {
         let region = self.region().ok_or("there is no group yet")?;
-        if self.office().term != term {
+        if self.known_leader().term != term {
             return Err("another term has begun".to_owned());
         }
         let action = match step {

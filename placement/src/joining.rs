@@ -9,6 +9,7 @@ use tinykv_node::identity::DataDir;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{JoinRequest, JoinResponse};
 use tinykv_raft::PeerId;
+use tinykv_tls::Credentials;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
@@ -32,6 +33,7 @@ pub(crate) async fn find_group(
     known_members: &KnownMembers,
     own: (&str, &str),
     contacts: &[String],
+    credentials: &Credentials,
 ) -> Result<InitialCluster, Failure> {
     match (dir.identity(), known_members.joined()) {
         (Some(_), Some(mut joined)) => {
@@ -45,7 +47,7 @@ pub(crate) async fn find_group(
             dir.path().display()
         ))),
         (None, _) => {
-            let answer = ask_until_told(own, contacts).await?;
+            let answer = ask_until_told(own, contacts, credentials).await?;
             accept(answer, own, known_members).map(cluster_of)
         }
     }
@@ -85,11 +87,15 @@ fn cluster_of(joined: Joined) -> InitialCluster {
 /// The group, and the incarnations of its members.
 type Answer = (Joined, BTreeMap<PeerId, u64>);
 
-async fn ask_until_told(own: (&str, &str), contacts: &[String]) -> Result<JoinResponse, Failure> {
+async fn ask_until_told(
+    own: (&str, &str),
+    contacts: &[String],
+    credentials: &Credentials,
+) -> Result<JoinResponse, Failure> {
     for round in 1_u32.. {
         let mut happened = String::new();
         for contact in contacts {
-            match ask(contact, own).await {
+            match ask(contact, own, credentials).await {
                 Ok(answer) if answer.refusal.is_empty() => return Ok(answer),
                 Ok(answer) => return Err(Failure::configuration(answer.refusal)),
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -108,7 +114,11 @@ async fn ask_until_told(own: (&str, &str), contacts: &[String]) -> Result<JoinRe
     unreachable!("it asks for ever")
 }
 
-async fn ask(contact: &str, own: (&str, &str)) -> Result<JoinResponse, Status> {
+async fn ask(
+    contact: &str,
+    own: (&str, &str),
+    credentials: &Credentials,
+) -> Result<JoinResponse, Status> {
     let url = format!("http://{contact}");
     let endpoint =
         Endpoint::from_shared(url).map_err(|error| Status::unknown(error.to_string()))?;
@@ -117,7 +127,7 @@ async fn ask(contact: &str, own: (&str, &str)) -> Result<JoinResponse, Status> {
         url: format!("http://{}", own.1),
     };
     let answer = async {
-        let channel = endpoint.connect().await;
+        let channel = credentials.connect(endpoint).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         MembersClient::new(channel).join(request).await
     };

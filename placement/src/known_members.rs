@@ -27,22 +27,19 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tinykv_env::Env;
 use tinykv_node::failure::Failure;
+use tinykv_node::identity::{damaged, read_checked, write_checked};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 
 use crate::config::FirstMember;
 
 const FILE: &str = "MEMBERS";
-const NEW: &str = "MEMBERS.new";
 
 /// The layout of the file; a higher number is refused.
 const FORMAT: u32 = 2;
 
 /// Many more than a group has members: who introduces itself after so many is not remembered.
 const NAMED_MAX: usize = 64;
-
-/// Far above anything written here; a longer file is not ours.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Whom this member knows. One writer at a time; what is returned as known is durable.
 pub struct KnownMembers {
@@ -93,6 +90,13 @@ pub struct Joined {
     pub(crate) own: FirstMember,
     /// Those that were there.
     pub(crate) members: Vec<FirstMember>,
+}
+
+impl Known {
+    fn meet(&mut self, incarnations: BTreeMap<PeerId, u64>) {
+        let incarnations = incarnations.into_iter();
+        self.incarnations = incarnations.map(|(id, number)| (id.0, number)).collect();
+    }
 }
 
 impl Told {
@@ -160,7 +164,7 @@ impl KnownMembers {
     }
 
     /// Whoever registered this member named the others.
-    pub(crate) fn hear(&self, members: Vec<placement::Acquaintance>) {
+    pub(crate) fn hear(&self, members: Vec<placement::KnownMember>) {
         let named = members.into_iter().map(|it| {
             let (url, incarnation) = (it.url, it.incarnation);
             (PeerId(it.member_id), Named { url, incarnation })
@@ -207,8 +211,7 @@ impl KnownMembers {
     ) -> io::Result<()> {
         self.change(|known| {
             known.joined = Some(Told::of(joined));
-            let incarnations = incarnations.into_iter();
-            known.incarnations = incarnations.map(|(id, number)| (id.0, number)).collect();
+            known.meet(incarnations);
         })
     }
 
@@ -217,10 +220,7 @@ impl KnownMembers {
     /// # Errors
     /// The file cannot be written.
     pub(crate) fn remember(&self, incarnations: BTreeMap<PeerId, u64>) -> io::Result<()> {
-        self.change(|known| {
-            let incarnations = incarnations.into_iter();
-            known.incarnations = incarnations.map(|(id, number)| (id.0, number)).collect();
-        })
+        self.change(|known| known.meet(incarnations))
     }
 
     /// An entry of the group was applied here.
@@ -238,53 +238,27 @@ impl KnownMembers {
         edit(&mut changed);
         changed.format = FORMAT;
         let body = serde_json::to_string(&changed)?;
-        let text = format!("{body}\n{}\n", checksum(&body));
-        let new = self.dir.join(NEW);
-        if self.env.exists(&new)? {
-            self.env.remove_file(&new)?;
-        }
-        let file = self.env.create(&new)?;
-        file.write_at(text.as_bytes(), 0)?;
-        file.sync_data()?;
-        self.env.rename(&new, &self.dir.join(FILE))?;
-        self.env.sync_dir(&self.dir)?;
+        write_checked(self.env.as_ref(), &self.dir, FILE, &body)?;
         *known = changed;
         Ok(())
     }
 }
 
 fn read(env: &dyn Env, dir: &Path) -> Result<Option<Known>, Failure> {
-    let path = dir.join(FILE);
-    let fail = |error: io::Error| Failure::storage(format!("data directory {error}"));
-    if !env.exists(&path).map_err(fail)? {
+    let Some(body) = read_checked(env, dir, FILE)? else {
         return Ok(None);
-    }
-    let file = env.open(&path).map_err(fail)?;
-    let length = file.len().map_err(fail)?.min(FILE_BYTES_MAX);
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
-    file.read_exact_at(&mut bytes, 0).map_err(fail)?;
-    let known = std::str::from_utf8(&bytes)
-        .ok()
-        .and_then(|text| text.trim_end().rsplit_once('\n'))
-        .filter(|(body, sum)| *sum == checksum(body))
-        .and_then(|(body, _)| serde_json::from_str::<Known>(body).ok());
-    match known {
-        Some(known) if known.format <= FORMAT => Ok(Some(known)),
-        Some(known) => Err(Failure::storage(format!(
+    };
+    let path = dir.join(FILE);
+    match serde_json::from_str::<Known>(&body) {
+        Ok(known) if known.format <= FORMAT => Ok(Some(known)),
+        Ok(known) => Err(Failure::storage(format!(
             "the file {} was written by a newer version (format {}, this program knows up to \
              {FORMAT})",
             path.display(),
             known.format
         ))),
-        None => Err(Failure::storage(format!(
-            "the file {} is damaged: its checksum is wrong",
-            path.display()
-        ))),
+        Err(_) => Err(damaged(&path)),
     }
-}
-
-fn checksum(body: &str) -> String {
-    format!("crc32c {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! then is it published. It ends when this member no longer leads in its term. Between, the loop
 //! keeps the bound ahead, plans, and repeats orders.
 
+mod history;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,8 +117,8 @@ impl LeaderLoop {
                 if let Some(leadership) = self.leadership() {
                     return Some(leadership);
                 }
-                let office = self.group.office();
-                if office.leader.is_some() && !office.leads {
+                let known_leader = self.group.known_leader();
+                if known_leader.leader.is_some() && !known_leader.leads {
                     return None;
                 }
                 // The lease may come back without a turn; look again soon.
@@ -209,7 +211,7 @@ impl LeaderLoop {
     pub(crate) async fn run(&self, stop: Stop) {
         // Subscribed to before the first look, so that no change is missed.
         let mut changes = self.group.platform().changes();
-        let mut office = self.group.office();
+        let mut known_leader = self.group.known_leader();
         let mut pace = Pace::UnderWay;
         while !stop.is_requested() {
             tokio::select! {
@@ -217,21 +219,21 @@ impl LeaderLoop {
                 () = stop.requested() => break,
                 () = self.pause(pace, &mut changes) => {}
             }
-            let before = std::mem::replace(&mut office, self.group.office());
-            if before != office {
+            let before = std::mem::replace(&mut known_leader, self.group.known_leader());
+            if before != known_leader {
                 self.note_turn();
             }
             let current = self.current.load_full();
             pace = match current {
-                Some(leadership) if office.leads && office.term == leadership.term => {
+                Some(leadership) if known_leader.leads && known_leader.term == leadership.term => {
                     self.run_tick(&leadership).await
                 }
                 Some(leadership) => {
                     self.end(&leadership);
                     Pace::UnderWay
                 }
-                None if office.leads => {
-                    if let Err(error) = self.begin(office.term).await {
+                None if known_leader.leads => {
+                    if let Err(error) = self.begin(known_leader.term).await {
                         tracing::debug!("leadership has not begun yet: {error}");
                     }
                     Pace::UnderWay
@@ -425,8 +427,9 @@ impl LeaderLoop {
         pace = pace.max(self.settle_members(leadership).await);
         let settings = *self.group.state().read().settings();
         let now = self.group.now();
-        leadership.nudge(&settings, now);
-        self.bury_drained(leadership, now).await;
+        leadership.resend_orders(&settings, now);
+        self.collect(leadership, &settings, now).await;
+        self.retire_drained(leadership, now).await;
         for decision in leadership.plan_if_due(&settings, now) {
             let ids = match self.operator_ids(leadership).await {
                 Ok(ids) => ids,
@@ -478,7 +481,7 @@ impl LeaderLoop {
     }
 
     /// Stores that were drained become tombstones.
-    async fn bury_drained(&self, leadership: &Leadership, now: Duration) {
+    async fn retire_drained(&self, leadership: &Leadership, now: Duration) {
         // Always in this order: state, then coordinator.
         let drained = leadership.look_at_drains(&self.group.state().read(), now);
         for store in drained {

@@ -5,16 +5,17 @@
 //! the streams of the stores. The replicated state is locked before the coordinator, never after.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tinykv_raft::{GroupId, Term};
 use tinykv_replica::{Region, StoreId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::coordinator::{CancelRefusal, Collected, Coordinator, Heard, Remains, Which};
+use crate::deadlocks::LockWaits;
 use crate::ids::IdRun;
 use crate::readiness::Readiness;
 use crate::schedule::{Decision, Ended, Manual, ManualRefusal, OperatorIds, Order};
@@ -48,6 +49,12 @@ pub struct Leadership {
     loop_wanted: Notify,
     /// Numbers the streams.
     next_stream: AtomicU64,
+    /// Which transactions wait for others.
+    pub(crate) lock_waits: Mutex<LockWaits>,
+    /// Whether anybody has drawn a timestamp since the safe point was looked at: there are transactions.
+    is_drawn: AtomicBool,
+    /// When the safe point is to be looked at again.
+    next_collection: Mutex<Duration>,
 }
 
 #[derive(Debug)]
@@ -70,7 +77,25 @@ impl Leadership {
             changes: watch::Sender::new(0),
             loop_wanted: Notify::new(),
             next_stream: AtomicU64::new(1),
+            lock_waits: Mutex::default(),
+            is_drawn: AtomicBool::new(false),
+            next_collection: Mutex::new(now),
         }
+    }
+
+    /// Somebody has drawn timestamps.
+    pub(crate) fn note_drawn(&self) {
+        self.is_drawn.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the safe point is to be raised now: once in each `interval`, if there are transactions.
+    pub(crate) fn collects(&self, interval: Duration, now: Duration) -> bool {
+        let mut next = self.next_collection.lock();
+        if now < *next {
+            return false;
+        }
+        *next = now + interval;
+        self.is_drawn.swap(false, Ordering::Relaxed)
     }
 
     /// What processes said of cluster versions. Locked after the replicated state, never before.
@@ -103,13 +128,16 @@ impl Leadership {
         self.loop_wanted.notify_one();
     }
 
-    /// Ends a change that others than the leader loop made.
-    fn finish(&self, coordinator: RwLockWriteGuard<'_, Coordinator>) {
+    /// Makes a change on behalf of others than the leader loop, which may have to look at it.
+    fn change<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
+        let mut coordinator = self.coordinator.write();
+        let changed = change(&mut coordinator);
         let wants_plan = coordinator.wants_plan();
         drop(coordinator);
         if wants_plan {
             self.wake_loop();
         }
+        changed
     }
 
     /// Whether operators or drains are under way, which are looked after as time passes.
@@ -128,9 +156,7 @@ impl Leadership {
 
     /// See [`Coordinator::follow`].
     pub(crate) fn follow(&self, state: &State) {
-        let mut coordinator = self.coordinator.write();
-        coordinator.follow(state);
-        self.finish(coordinator);
+        self.change(|coordinator| coordinator.follow(state));
         self.note_change();
     }
 
@@ -142,9 +168,8 @@ impl Leadership {
         settings: &Settings,
         now: Duration,
     ) -> StoreState {
-        let mut coordinator = self.coordinator.write();
-        let (state, changed) = coordinator.on_store_heartbeat(store, stats, settings, now);
-        self.finish(coordinator);
+        let (state, changed) =
+            self.change(|coordinator| coordinator.on_store_heartbeat(store, stats, settings, now));
         if changed {
             self.note_change();
         }
@@ -164,9 +189,8 @@ impl Leadership {
         state: &State,
         now: Duration,
     ) -> Result<(), StaleTerm> {
-        let mut coordinator = self.coordinator.write();
-        let heard = coordinator.on_region_heartbeat(report, removed, state, now);
-        self.finish(coordinator);
+        let heard =
+            self.change(|coordinator| coordinator.on_region_heartbeat(report, removed, state, now));
         self.pass_on(heard?);
         Ok(())
     }
@@ -179,9 +203,7 @@ impl Leadership {
         state: &State,
         now: Duration,
     ) {
-        let mut coordinator = self.coordinator.write();
-        let heard = coordinator.on_split(parts, removed, state, now);
-        self.finish(coordinator);
+        let heard = self.change(|coordinator| coordinator.on_split(parts, removed, state, now));
         self.pass_on(heard);
     }
 
@@ -215,32 +237,25 @@ impl Leadership {
     pub(crate) fn admit_manual(
         &self,
         region: GroupId,
-        wish: &Manual,
+        request: &Manual,
         ids: OperatorIds,
         settings: &Settings,
         now: Duration,
     ) -> Result<(), ManualRefusal> {
-        let mut coordinator = self.coordinator.write();
-        let order = coordinator.admit_manual(region, wish, ids, settings, now);
-        self.finish(coordinator);
+        let order = self
+            .change(|coordinator| coordinator.admit_manual(region, request, ids, settings, now));
         self.send(order?);
         Ok(())
     }
 
     /// See [`Coordinator::scatter`].
     pub(crate) fn scatter(&self, ids: Option<&[GroupId]>) -> Result<(), ManualRefusal> {
-        let mut coordinator = self.coordinator.write();
-        let begun = coordinator.scatter(ids);
-        self.finish(coordinator);
-        begun
+        self.change(|coordinator| coordinator.scatter(ids))
     }
 
     /// See [`Coordinator::cancel`].
     pub(crate) fn cancel(&self, which: Which, now: Duration) -> Result<Ended, CancelRefusal> {
-        let mut coordinator = self.coordinator.write();
-        let ended = coordinator.cancel(which, now);
-        self.finish(coordinator);
-        ended
+        self.change(|coordinator| coordinator.cancel(which, now))
     }
 
     /// See [`Coordinator::look_at_drains`].
@@ -248,9 +263,9 @@ impl Leadership {
         self.coordinator.write().look_at_drains(state, now)
     }
 
-    /// See [`Coordinator::nudge`]; sends the orders.
-    pub(crate) fn nudge(&self, settings: &Settings, now: Duration) {
-        let orders = self.coordinator.write().nudge(settings, now);
+    /// See [`Coordinator::resend_orders`]; sends the orders.
+    pub(crate) fn resend_orders(&self, settings: &Settings, now: Duration) {
+        let orders = self.coordinator.write().resend_orders(settings, now);
         self.send(orders);
     }
 
@@ -287,9 +302,7 @@ impl Leadership {
         }
         streams.remove(&store);
         drop(streams);
-        let mut coordinator = self.coordinator.write();
-        coordinator.on_stream_ended(store);
-        self.finish(coordinator);
+        self.change(|coordinator| coordinator.on_stream_ended(store));
         self.note_change();
     }
 }

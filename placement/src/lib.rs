@@ -5,7 +5,7 @@
 //!
 //! Pure, without clock or I/O: [`state`] (what the group replicates), [`view`] (what its leader
 //! hears), [`schedule`] (what it decides), [`coordinator`] (what it makes of heartbeats, operators by hand and
-//! time), [`timestamps`] and [`ids`] (what it hands out), [`readiness`] (who knows a newer cluster
+//! time), [`timestamps`] and [`ids`] (what it hands out), [`deadlocks`] (which transactions wait for each other), [`readiness`] (who knows a newer cluster
 //! version), [`convert`] (all that as messages).
 //!
 //! A member is the [`core`]: `leader_loop` begins and ends leaderships, plans, and hands things out;
@@ -31,6 +31,7 @@ pub mod config;
 pub mod convert;
 pub mod coordinator;
 pub mod core;
+pub mod deadlocks;
 pub mod ids;
 pub mod machine;
 pub mod membership;

@@ -86,6 +86,7 @@ impl Machine {
 
 impl StateMachine for Machine {
     type Reply = Reply;
+    type Command = Command;
 
     fn ranges(_region: &Region) -> Vec<KeyRange> {
         vec![rows()]
@@ -98,13 +99,14 @@ impl StateMachine for Machine {
         key.freeze()
     }
 
-    fn check(_region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal> {
-        match Command::decode(command) {
-            Ok(_) => Ok(()),
-            Err(_) => Err(Refusal::Malformed {
-                problem: "no command of the placement group",
-            }),
-        }
+    fn decode(command: &Bytes) -> Result<Command, Refusal> {
+        Command::decode(command).map_err(|_| Refusal::Malformed {
+            problem: "no command of the placement group",
+        })
+    }
+
+    fn check(_region: &Arc<Region>, _command: &Command) -> Result<(), Refusal> {
+        Ok(())
     }
 
     fn restore(&mut self, _state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError> {
@@ -122,10 +124,9 @@ impl StateMachine for Machine {
         &mut self,
         _region: &Arc<Region>,
         _entry: EntryId,
-        command: &Bytes,
+        command: Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Reply, NeedsKeys> {
-        let command = Command::decode(command).expect("check was asked right before");
         let mut changes = Vec::new();
         let reply = self.shared.state.write().apply(command, &mut changes);
         for change in changes {

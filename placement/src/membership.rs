@@ -66,29 +66,34 @@ pub fn next_step(
     // Who leads goes last: there may be nobody to hand over to before those who join vote.
     let hands_over = state.has_removed_member(own).then_some(Step::HandOver);
     let joining = joining.map(Step::Change);
-    match planted(Mutant::LeftWithoutHeir) {
+    match planted(Mutant::LeftWithoutSuccessor) {
         true => hands_over.or(joining),
         false => joining.or(hands_over),
     }
 }
 
-/// Why the group could not work without a voter, if so: a sentence for whoever wants to remove it.
-/// `silent` are members that do not answer whoever leads, and for how long.
+/// Why the group could not work without a voter, if so: a sentence for the operator who removes it.
+/// `silent` holds the members that do not answer the leader, and for how long. `behind` holds those that have
+/// not confirmed the leader's log; after an election that is every member that has not answered yet.
 pub fn why_needed(
     region: &Region,
     member: PeerId,
     silent: &[(PeerId, Duration)],
+    behind: &[PeerId],
 ) -> Option<String> {
     region.peer(member)?;
     let voters = region.peers.iter().filter(|it| it.role == PeerRole::Voter);
     let staying: Vec<PeerId> = voters.map(|it| it.id).filter(|it| *it != member).collect();
-    let away = silent.iter().filter(|it| it.1 > SILENCE_MAX);
-    let away = away.filter(|it| staying.contains(&it.0)).count();
+    let is_silent = |id: &PeerId| silent.iter().any(|it| it.0 == *id && it.1 > SILENCE_MAX);
+    let away = staying
+        .iter()
+        .filter(|id| is_silent(id) || behind.contains(id));
+    let away = away.count();
     let is_enough = staying.len() - away > staying.len() / 2;
     (!is_enough && !staying.is_empty()).then(|| {
         format!(
-            "of the {} members that would stay {away} do not answer, and the group would stand \
-             still: bring them back, or add others first",
+            "of the {} members that would stay {away} do not answer or lack entries, and the group \
+             would stand still: bring them back, or add others first",
             staying.len()
         )
     })

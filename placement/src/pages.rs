@@ -51,8 +51,8 @@ pub(crate) fn router(
 }
 
 fn health(leader_loop: &LeaderLoop) -> Health {
-    let office = leader_loop.group().office();
-    let (healthy, message) = match (leader_loop.leadership(), office.leader) {
+    let known_leader = leader_loop.group().known_leader();
+    let (healthy, message) = match (leader_loop.leadership(), known_leader.leader) {
         (Some(leadership), _) => {
             let coordinator = leadership.coordinator();
             let full = coordinator.view().stores_out_of_space();
@@ -63,7 +63,7 @@ fn health(leader_loop: &LeaderLoop) -> Health {
             let full: String = full.take(NAMED_MAX).collect();
             (true, format!("this member leads the placement group{full}"))
         }
-        (None, Some(leader)) if !office.leads => {
+        (None, Some(leader)) if !known_leader.leads => {
             (true, format!("member {leader} leads the placement group"))
         }
         (None, _) => (false, "the placement group has no leader now".to_owned()),
@@ -177,12 +177,12 @@ impl Collector for Figures {
             gauge.encode(metric)
         };
         let group = self.leader_loop.group();
-        let office = group.office();
+        let known_leader = group.known_leader();
         let leadership = self.leader_loop.leadership();
         gauge(
             "tinykv_placement_term",
             "Latest Raft term of the placement group.",
-            office.term.0,
+            known_leader.term.0,
         )?;
         gauge(
             "tinykv_placement_leads",

@@ -13,14 +13,18 @@ use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::NodeOptions;
 use tinykv_node::process::Stop;
 use tinykv_node::reachable::warn_if_chosen;
+use tinykv_node::security::{FOLLOW_INTERVAL, Guard};
 use tinykv_node::server::{self, DECODE_BYTES_MAX, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
+use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use tinykv_proto::pdpb::pd_server::PdServer;
 use tinykv_proto::placement::members_server::MembersServer;
 use tinykv_proto::placement::placement_server::PlacementServer;
+use tinykv_proto::security::access_server::AccessServer;
 use tinykv_replica::{ShardConfig, StoreId};
+use tinykv_tls::Credentials;
 use tokio::runtime::Handle;
 use tonic::service::Routes;
 use tonic::transport::Endpoint;
@@ -43,6 +47,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// of its own.
 pub struct Member {
     listener: Listener,
+    guard: Arc<Guard>,
     node: Node<Machine>,
     core: Core,
     tasks: Tasks,
@@ -56,15 +61,30 @@ impl Member {
     /// [`Failure::Configuration`] for a wrong setting or an address in use, [`Failure::Storage`]
     /// for a directory that is in use, damaged or somebody else's.
     pub async fn start(args: &Args, fatal: Fatal) -> Result<Member, Failure> {
+        let credentials = args.common.security.credentials()?;
         let listener = Listener::bind(args.listen_address()?).await?;
         let founders = founders(args, &listener)?;
         let env: Arc<dyn Env> = OsEnv::shared();
         let mut dir = DataDir::open(Arc::clone(&env), &args.data_dir, Role::Placement)?;
         let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
         let known_members = Arc::new(known_members);
-        let cluster = find_cluster(args, founders, &listener, &dir, &known_members).await?;
+        let cluster = find_cluster(
+            args,
+            founders,
+            &listener,
+            &dir,
+            &known_members,
+            &credentials,
+        )
+        .await?;
         check_addresses(&cluster)?;
         let identity = establish(&mut dir, args, &cluster)?;
+        let guard = Guard::open(
+            &args.common.security,
+            &credentials,
+            (&env, dir.path()),
+            [args.addr],
+        )?;
         if args.advertise_addr.is_none() {
             warn_if_chosen(args.addr, &cluster.own().address);
         }
@@ -92,13 +112,19 @@ impl Member {
                 cluster: cluster.clone(),
                 known_members: Arc::clone(&known_members),
                 state: state.clone(),
+                credentials: credentials.clone(),
             }),
             hooks: Arc::new(()),
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
         let core = Core::new(CoreParts {
-            platform: Arc::new(NodePlatform::new(node.handle(), env, directory)),
+            platform: Arc::new(NodePlatform::new(
+                node.handle(),
+                env,
+                directory,
+                credentials,
+            )),
             state,
             cluster,
             known_members,
@@ -107,7 +133,8 @@ impl Member {
             is_new,
         });
         Ok(Member {
-            listener,
+            listener: listener.guarded(Arc::clone(&guard)),
+            guard,
             node,
             core,
             tasks,
@@ -139,13 +166,21 @@ impl Member {
         let routes =
             Routes::new(PdServer::new(service.clone()).max_decoding_message_size(DECODE_BYTES_MAX))
                 .add_service(KeyspaceServer::new(service.clone()))
+                .add_service(KvServer::new(service.clone()))
+                .add_service(AccessServer::new(service.clone()))
                 .add_service(MembersServer::new(service.clone()))
                 .add_service(PlacementServer::new(service))
                 .add_service(self.node.peer_service().into_server())
                 .add_service(health);
+        let state = self.core.leader_loop().group().state().clone();
         let core_stop = Stop::new();
         let (leader_loop, registration) = self.core.run(core_stop.clone());
         self.tasks.spawn_lasting("leader_loop", leader_loop);
+
+        self.tasks.spawn(
+            "policy",
+            follow_policy(self.guard, state, core_stop.clone()),
+        );
         let fatal = self.fatal;
         self.tasks.spawn("registration", async move {
             if let Err(failure) = registration.await {
@@ -183,6 +218,22 @@ impl Member {
                 self.tasks.join(DRAIN_TIME_MAX).await;
                 outcome
             }
+        }
+    }
+}
+
+/// Has the guard enforce the policy as this member has applied it.
+async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
+    loop {
+        let policy = state.read().policy();
+        if policy.revision > 0 {
+            guard.adopt(policy).await;
+        }
+        if tokio::time::timeout(FOLLOW_INTERVAL, stop.requested())
+            .await
+            .is_ok()
+        {
+            return;
         }
     }
 }
@@ -226,11 +277,19 @@ async fn find_cluster(
     listener: &Listener,
     dir: &DataDir,
     known_members: &KnownMembers,
+    credentials: &Credentials,
 ) -> Result<InitialCluster, Failure> {
     match founders {
         None => {
             let own = args.own_address(listener.address())?;
-            find_group(dir, known_members, (&args.name, &own), &args.contacts()?).await
+            find_group(
+                dir,
+                known_members,
+                (&args.name, &own),
+                &args.contacts()?,
+                credentials,
+            )
+            .await
         }
         Some(_) if known_members.joined().is_some() => Err(Failure::storage(format!(
             "the data directory {} is that of a member that joined: start it with --join, not with \

@@ -97,8 +97,8 @@ impl Registration {
 
     /// Hears from the leader what time it is, so as to go on with that if it ends.
     async fn hear_time(&self) {
-        let office = self.group.office();
-        let Some(leader) = office.leader.filter(|_| !office.leads) else {
+        let known_leader = self.group.known_leader();
+        let Some(leader) = known_leader.leader.filter(|_| !known_leader.leads) else {
             return;
         };
         if let Ok(answer) = self.member_clients.greet(leader).await
@@ -144,7 +144,7 @@ impl Registration {
     /// Whether it hears of no leader, or does not know where that is: others may have come and gone while
     /// it was away, and this one with them.
     fn is_lost(&self) -> bool {
-        let leader = self.group.office().leader;
+        let leader = self.group.known_leader().leader;
         leader.is_none_or(|leader| leader != self.record.id && !self.member_clients.knows(leader))
     }
 
@@ -254,8 +254,8 @@ impl Registration {
 
     /// Why this member may not take part, if it may not; `None` if nobody could say.
     async fn try_to_register(&self) -> Option<Option<String>> {
-        let office = self.group.office();
-        if office.leads {
+        let known_leader = self.group.known_leader();
+        if known_leader.leads {
             let is_leaving = || self.group.state().read().has_removed_member(self.record.id);
             if is_leaving() {
                 return Some(None);
@@ -274,7 +274,7 @@ impl Registration {
             };
         }
         // Who has yet to join knows of no leader, or not where it is: one of the others does.
-        let candidates = match office.leader {
+        let candidates = match known_leader.leader {
             Some(leader) if self.member_clients.knows(leader) => BTreeSet::from([leader]),
             _ => self.member_clients.all_ids(),
         };

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
+use tinykv_tls::Credentials;
 
 use crate::config::InitialCluster;
 use crate::known_members::{KnownMembers, Named};
@@ -25,6 +26,8 @@ pub struct MemberResolver {
     pub known_members: Arc<KnownMembers>,
     /// The replicated state as applied here.
     pub state: SharedState,
+    /// The certificates of this member.
+    pub credentials: Credentials,
 }
 
 impl MemberResolver {
@@ -61,6 +64,10 @@ impl MemberResolver {
 impl Resolver for MemberResolver {
     fn resolve(&self, store: StoreId) -> BoxFuture<'_, Option<Destination>> {
         Box::pin(std::future::ready(self.destination(PeerId(store.0))))
+    }
+
+    fn credentials(&self) -> Credentials {
+        self.credentials.clone()
     }
 
     fn own_address(&self) -> String {

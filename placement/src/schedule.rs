@@ -11,6 +11,7 @@
 
 mod balance_leaders;
 mod balance_regions;
+mod cluster;
 mod drain;
 mod evict;
 mod heat;
@@ -40,7 +41,8 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{RegionEpoch, StoreId};
 
 use crate::state::Settings;
-use crate::view::ClusterView;
+use crate::view::{ClusterView, RegionView};
+use scales::Weighed;
 
 pub use drain::{Remaining, remaining};
 pub use evict::eviction_blocked;
@@ -53,7 +55,7 @@ pub use scatter::SCATTERS_MAX;
 pub use step::Step;
 pub use under_way::Operators;
 
-pub(crate) use safety::{all_healthy, first_damaged, is_settled};
+pub(crate) use cluster::Cluster;
 
 /// Operators running at once in the whole cluster.
 const OPERATORS_MAX: usize = 64;
@@ -69,6 +71,29 @@ pub struct Decision {
     pub action: Action,
     /// Why this and nothing else.
     pub reason: Reason,
+}
+
+impl Decision {
+    /// Of a rule that has chosen a store by what each has.
+    fn new(
+        region: &RegionView,
+        action: Action,
+        rule: Rule,
+        facts: Vec<Fact>,
+        (store, count): Weighed,
+        losers: Vec<Loser>,
+    ) -> Decision {
+        Decision {
+            region: region.region.id,
+            epoch: region.region.epoch,
+            action,
+            reason: Reason {
+                chosen: Some((store, i64::from(count))),
+                losers,
+                ..Reason::new(rule, facts)
+            },
+        }
+    }
 }
 
 /// What can be done to a region.
@@ -123,33 +148,31 @@ pub enum Action {
     },
 }
 
+/// Adds decisions to those already made, at most so many.
+type Planner = fn(Cluster<'_>, &[Decision], usize) -> Vec<Decision>;
+
 /// Decides what to do next. Pure: equal arguments, equal answer, in order of importance.
 ///
 /// A region gets at most one decision, and none while an operator is under way for it, while its
 /// leader is not known, while it is in a joint configuration, or while it is left alone after
 /// something was done by hand. The work is linear in the regions, times the few moves planned.
 pub fn plan(view: &ClusterView, settings: &Settings, now: Duration) -> Vec<Decision> {
+    let cluster = Cluster::new(view, settings, now);
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());
-    let mut decisions = replicas::check(view, settings, now, room);
-    let left = room - decisions.len();
-    let evictions = evict::check(view, settings, now, &decisions, left);
-    decisions.extend(evictions);
-    let left = room - decisions.len();
-    let apart = isolation::mend(view, settings, now, &decisions, left);
-    decisions.extend(apart);
-    let left = room - decisions.len();
-    let scattered = scatter::scatter(view, settings, now, &decisions, left);
-    decisions.extend(scattered);
-    let left = room - decisions.len();
-    let hot = hot_regions::spread(view, settings, now, &decisions, left);
-    decisions.extend(hot);
-    let moves = balance_regions::balance(view, settings, now, &decisions, room - decisions.len());
-    decisions.extend(moves);
-    let left = room - decisions.len();
-    let transfers = balance_leaders::balance(view, settings, now, &decisions, left);
-    decisions.extend(transfers);
-    let left = room - decisions.len();
-    let merges = merge_small::check(view, settings, now, &decisions, left);
-    decisions.extend(merges);
+    let mut decisions = replicas::check(cluster, room);
+    let rules: [Planner; 7] = [
+        evict::check,
+        isolation::mend,
+        scatter::scatter,
+        hot_regions::spread,
+        balance_regions::balance,
+        balance_leaders::balance,
+        merge_small::check,
+    ];
+    for rule in rules {
+        let left = room - decisions.len();
+        let more = rule(cluster, &decisions, left);
+        decisions.extend(more);
+    }
     decisions
 }

@@ -4,10 +4,14 @@
 //! message. Rules of WIRE A2 for every answer: a header is always there and its error absent on
 //! success; a wrong cluster id is FAILED_PRECONDITION; not leading is UNAVAILABLE.
 
+mod access;
+mod audit;
 mod client_kind;
 mod heartbeats;
+mod history;
 mod kept;
 mod keyspaces;
+mod lock_waits;
 mod member_calls;
 mod members;
 mod operators;
@@ -28,7 +32,7 @@ use std::time::Duration;
 use futures::Stream;
 use tinykv_proto::pdpb;
 use tinykv_raft::PeerId;
-use tonic::Status;
+use tonic::{Response, Status};
 
 use crate::config::{FirstMember, InitialCluster};
 use crate::group::{Group, ProposeError, millis};
@@ -73,6 +77,8 @@ struct Shared {
     /// Members known from the start.
     first: Vec<FirstMember>,
     client_kinds: ClientKinds,
+    /// Held while the policy is changed: each revision builds on the one before.
+    policy_turn: tokio::sync::Mutex<()>,
 }
 
 impl Service {
@@ -89,6 +95,7 @@ impl Service {
                 known_members,
                 first: cluster.members().to_vec(),
                 client_kinds: ClientKinds::default(),
+                policy_turn: tokio::sync::Mutex::default(),
             }),
         }
     }
@@ -137,7 +144,7 @@ impl Service {
                 if let Some(leadership) = self.leader_loop().await_leadership(PATIENCE).await {
                     return Leader::Here(leadership);
                 }
-                if let Some(other) = self.group().office().leader
+                if let Some(other) = self.group().known_leader().leader
                     && let Ok(answer) = self.shared.member_clients.greet(other).await
                     && answer.leads
                 {
@@ -181,6 +188,13 @@ impl Service {
         let id = self.group().state().read().cluster_id();
         id.ok_or_else(|| Status::unavailable("the placement group has not begun to work yet"))
     }
+}
+
+/// Answers a call with what a method of the service says.
+async fn respond<T>(
+    answer: impl Future<Output = Result<T, Status>>,
+) -> Result<Response<T>, Status> {
+    answer.await.map(Response::new)
 }
 
 fn success(cluster_id: u64) -> pdpb::ResponseHeader {

@@ -9,13 +9,15 @@
 //! let in (D9); routes do not overlap and an
 //! epoch never falls (M1, M8).
 
-mod codec;
+mod access;
 mod command;
+mod history;
 mod kept;
 mod labels;
 mod levels;
 mod members;
 mod records;
+mod reply;
 mod routes;
 mod rows;
 mod settings;
@@ -25,21 +27,25 @@ mod tests;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use tinykv_access::Policy;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::identity::Starts;
 use tinykv_node::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
-pub use codec::DecodeError;
-pub use command::{Command, Refusal, Reply};
+pub use access::POLICY_FROM;
+pub use command::Command;
+pub use history::{HISTORY_FROM, History};
 pub use kept::{KEPT_PREFIXES_FROM, KeptPrefixes};
 pub use levels::{LEVELS_MAX, Level, Levels};
 pub use members::MEMBERS_MAX;
 pub use records::{MemberRecord, StoreLife, StoreRecord};
+pub use reply::{Refusal, Reply};
 pub use routes::{Replaced, Routes};
-pub use rows::{RestoreError, Row, RowChange};
+pub use rows::{DecodeError, RestoreError, Row, RowChange};
 pub use settings::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
 
 /// Ids below this one are never handed out: members of the placement group have small fixed ones.
@@ -70,6 +76,10 @@ pub struct State {
     evicted: BTreeSet<StoreId>,
     /// Prefixes whose keys stay in one region.
     kept_prefixes: KeptPrefixes,
+    /// How far back transactional keys can be read.
+    history: History,
+    /// Users, roles and grants.
+    policy: Arc<Policy>,
     /// Members of the group itself, invited ones among them.
     members: BTreeMap<PeerId, MemberRecord>,
     /// Members that were removed: they never come back under their ids (D9). Who they were is kept, for
@@ -91,6 +101,8 @@ impl Default for State {
             forgotten: BTreeSet::new(),
             evicted: BTreeSet::new(),
             kept_prefixes: KeptPrefixes::default(),
+            history: History::default(),
+            policy: Arc::default(),
             members: BTreeMap::new(),
             removed_members: BTreeMap::new(),
             routes: Routes::default(),
@@ -229,6 +241,17 @@ impl State {
             Command::ForgetStore { store } => self.forget_store(store, changes),
             Command::KeepPrefix { prefix } => self.keep_prefix(prefix, changes),
             Command::ReleasePrefix { prefix } => Ok(self.release_prefix(&prefix, changes)),
+            Command::RaiseSafePoint { safe_point, now_ms } => {
+                Ok(self.raise_safe_point(safe_point, now_ms, changes))
+            }
+            Command::ClearHistory { upto } => Ok(self.clear_history(upto, changes)),
+            Command::HoldHistory {
+                name,
+                at,
+                until_ms,
+                now_ms,
+            } => self.hold_history(name, at, (until_ms, now_ms), changes),
+            Command::SetPolicy(policy) => self.set_policy(policy, changes),
             Command::UpdateRegions { regions } => self.update_regions(regions, changes),
             Command::ChangeSettings(settings) => self.change_settings(settings, changes),
             Command::ChangeSetting { name, value } => {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 
-use crate::schedule::{self, HANDS_OFF, Operators};
+use crate::schedule::{Cluster, HANDS_OFF, Operators};
 use crate::state::{Settings, State, StoreLife, StoreRecord};
 
 pub use allowance::Allowance;
@@ -260,10 +260,11 @@ impl ClusterView {
             return false;
         }
         let is_whole = region.voters().count() >= self.replicas_wanted as usize;
+        let cluster = Cluster::new(self, settings, now);
         now < alone.until
             && (is_whole || alone.lacks_on_purpose)
-            && schedule::all_healthy(self, region, settings, now)
-            && schedule::first_damaged(self, region).is_none()
+            && cluster.all_healthy(region)
+            && cluster.first_damaged(region).is_none()
     }
 
     /// How many regions have a peer on each store, and how many are led from it.

@@ -5,9 +5,11 @@
 //!
 //! Seven packages are TiKV's, so that the clients people already have work: [`metapb`],
 //! [`errorpb`], [`eraftpb`], [`pdpb`], [`keyspacepb`], [`kvrpcpb`] and [`tikvpb`], each with only
-//! the messages and fields that are served. Four are ours, for what TiKV's protocol cannot say:
+//! the messages and fields that are served. [`etcdserverpb`] is the one call of etcd that some of them make. Five
+//! are ours, for what TiKV's protocol cannot say:
 //! [`peer`] (Raft messages and snapshots between processes), [`placement`] (operators ask the
-//! placement driver), [`store`] (calls of our own on a store) and [`check`] (whether replicas hold the
+//! placement driver), [`store`] (calls of our own on a store), [`security`] (users and certificates) and
+//! [`check`] (whether replicas hold the
 //! same).
 //!
 //! Rules that keep old and new processes talking:
@@ -41,5 +43,5 @@ pub const ASKER_RAW: &str = "raw";
 /// Value of [`ASKER_METADATA`]: keys and bounds are memcomparable encodings.
 pub const ASKER_ENCODED: &str = "encoded";
 
-pub use generated::tinykv::{check, peer, placement, store};
-pub use generated::{eraftpb, errorpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
+pub use generated::tinykv::{check, peer, placement, security, store};
+pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};

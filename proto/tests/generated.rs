@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to the crate.
-const FILES: [&str; 11] = [
+const FILES: [&str; 13] = [
+    "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
     "errorpb.proto",
@@ -16,13 +17,31 @@ const FILES: [&str; 11] = [
     "tinykv/check.proto",
     "tinykv/peer.proto",
     "tinykv/placement.proto",
+    "tinykv/security.proto",
     "tinykv/store.proto",
+];
+
+/// The parts of a `KeyError`, which are boxed: every pair of an answer has room for one.
+const RARE: [&str; 9] = [
+    "locked",
+    "conflict",
+    "already_exist",
+    "deadlock",
+    "commit_ts_expired",
+    "txn_not_found",
+    "assertion_failed",
+    "primary_mismatch",
+    "txn_lock_not_found",
 ];
 
 #[test]
 fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    tonic_prost_build::configure()
+    let boxed = |builder: tonic_prost_build::Builder, field: &&str| {
+        builder.boxed(format!(".kvrpcpb.KeyError.{field}"))
+    };
+    RARE.iter()
+        .fold(tonic_prost_build::configure(), boxed)
         .bytes(".")
         .generate_default_stubs(true)
         .include_file("packages.rs")

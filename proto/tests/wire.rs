@@ -25,10 +25,10 @@ fn raw_get_in_a_batch() {
 
 #[test]
 fn an_unserved_command_keeps_its_number_and_its_fields_are_skipped() {
-    // GetRequest{context{region_id 2}, key "k", version 9} in Get = 1.
-    let request = Request::decode(&b"\x0a\x09\x0a\x02\x08\x02\x12\x01k\x18\x09"[..]);
+    // A context with region_id 2 in GC = 11.
+    let request = Request::decode(&b"\x5a\x04\x0a\x02\x08\x02"[..]);
     let unserved = tikvpb::UnservedRequest {};
-    assert_eq!(request.expect("decodes").cmd, Some(Cmd::Get(unserved)));
+    assert_eq!(request.expect("decodes").cmd, Some(Cmd::Gc(unserved)));
 }
 
 #[test]

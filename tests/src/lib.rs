@@ -7,7 +7,10 @@ pub mod checker;
 pub mod cluster;
 #[cfg(feature = "compare")]
 pub mod compare;
+pub mod instructions;
+mod isolation;
 pub mod ledger;
+pub mod program;
 pub mod sim;
 
 /// For the ledger: a program may be older than what is checked out where it runs.

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use tinykv_tests::cluster::{Cluster, Node};
+use tinykv_tests::cluster::Cluster;
 
 struct Site {
     cluster: Cluster,
@@ -14,15 +14,7 @@ impl Site {
     fn start() -> Site {
         let binary = Path::new(env!("CARGO_BIN_EXE_role"));
         let mut cluster = Cluster::new(binary, 1, 3).expect("a plan");
-        for node in [0, 1, 2]
-            .map(Node::Store)
-            .into_iter()
-            .chain([Node::Placement(0)])
-        {
-            cluster.start(node).expect("started");
-        }
-        cluster.until(&["put", "first", "value"], |_| true);
-        cluster.done(&["del", "first"]);
+        cluster.start_stores(3);
         Site { cluster }
     }
 
@@ -183,7 +175,9 @@ fn files_go_in_and_come_out() {
 
     // An import that is interrupted says where to go on.
     site.done(&["del", "--prefix", "", "--yes"]);
-    let import = site.import_pipe("a\t1\nb\t2\n");
+    let mut import = site.import_pipe("a\t1\nb\t2\n");
+    // Waiting would close the pipe, and its end could reach the import before the signal.
+    let _open = import.stdin.take();
     site.cluster
         .until(&["count"], |answer| answer.contains(r#""count": 2"#));
     let id = import.id().to_string();

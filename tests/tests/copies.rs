@@ -69,11 +69,7 @@ impl Site {
 fn site() -> Site {
     let binary = Path::new(env!("CARGO_BIN_EXE_role"));
     let mut site = Site(Cluster::new(binary, 1, 4).expect("a plan"));
-    let first = [0, 1, 2].map(Node::Store);
-    for node in [Node::Placement(0)].into_iter().chain(first) {
-        site.0.start(node).expect("started");
-    }
-    site.0.until(&["status"], |_| true);
+    site.0.start_stores(3);
     site.0.done(&["put", "greeting", "hello"]);
     site
 }

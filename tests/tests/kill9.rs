@@ -59,7 +59,7 @@ fn no_call_fails_and_no_read_is_stale_while_regions_split_and_move() {
     let report = within_limit(scenario::moves(binary(), 4, Duration::ZERO, 4));
     println!("{report:?}");
     assert_eq!((report.splits, report.transfers), (4, 4), "{report:?}");
-    assert!(report.moves >= 3, "{report:?}");
+    assert_eq!(report.moves, 4, "{report:?}");
     assert!(
         report.load.writes > 0 && report.load.reads > 0,
         "{report:?}"

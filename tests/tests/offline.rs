@@ -16,11 +16,7 @@ impl Site {
         let binary = Path::new(env!("CARGO_BIN_EXE_role"));
         let cluster = Cluster::new(binary, 1, 5).expect("a plan");
         let mut site = Site { cluster };
-        let first = [0, 1, 2].map(Node::Store);
-        for node in [Node::Placement(0)].into_iter().chain(first) {
-            site.cluster.start(node).expect("started");
-        }
-        site.cluster.until(&["status"], |_| true);
+        site.cluster.start_stores(3);
         site
     }
 

@@ -16,11 +16,7 @@ fn at<'a>(stores: &'a Value, address: &str) -> Option<&'a Value> {
 fn started(stores: usize) -> Cluster {
     let binary = Path::new(env!("CARGO_BIN_EXE_role"));
     let mut cluster = Cluster::new(binary, 1, stores).expect("a plan");
-    let first = [0, 1, 2].map(Node::Store);
-    for node in [Node::Placement(0)].into_iter().chain(first) {
-        cluster.start(node).expect("started");
-    }
-    cluster.until(&["status"], |_| true);
+    cluster.start_stores(3);
     cluster.done(&["put", "greeting", "hello"]);
     cluster
 }

@@ -9,11 +9,16 @@
 //! subcommands that are handled before the command line is parsed, so that each role has its own
 //! flags and help.
 
+mod authority;
 mod bench;
 mod command;
 mod output;
 mod playground;
+mod private;
+mod profile;
+mod protection;
 mod records;
+mod signals;
 mod status;
 mod text;
 

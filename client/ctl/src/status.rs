@@ -184,15 +184,21 @@ pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failu
 /// As [`overview`]; each member of the placement driver is asked whether it is there.
 pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failure> {
     let mut overview = ask(link, false).await?;
-    let probes = overview.members.iter().map(|member| probe(&member.address));
+    let probes = overview
+        .members
+        .iter()
+        .map(|member| probe(&member.address, link));
     let probed = futures::future::join_all(probes).await;
     overview.take_probes(probed);
     Ok(overview)
 }
 
 /// Whether a member is up: nothing, or why not.
-async fn probe(address: &str) -> Result<(), String> {
-    match Link::new(&[address], PROBE_TIMEOUT).leader().await {
+async fn probe(address: &str, link: &Link) -> Result<(), String> {
+    match Link::new_with(&[address], PROBE_TIMEOUT, link.credentials().clone())
+        .leader()
+        .await
+    {
         Err(CallError::Unreachable { reason, .. }) => Err(reason),
         // A member that knows no leader is up, too.
         _ => Ok(()),

@@ -32,12 +32,12 @@ fn what_is_wrong_is_told_with_what_would_be_right() {
         ("[::1]", "such as [::1]:2379"),
         (
             "https://a:1",
-            "not served over https; give host:port, such as a:1",
+            "does not begin with https://; give host:port, such as a:1",
         ),
         ("https://a", "such as a:2379"),
         (
             "pd://a:1/",
-            "not served over pd; give host:port, such as a:1",
+            "does not begin with pd://; give host:port, such as a:1",
         ),
         ("", "is not an address"),
         ("a:0", "is not an address"),

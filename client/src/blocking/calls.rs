@@ -110,6 +110,11 @@ impl RawClient {
         self.call(|client| async move { client.batch_get(keys).await })
     }
 
+    /// See [`crate::RawClient::write`].
+    pub fn write(&self, batch: crate::WriteBatch) -> Result<(), Error> {
+        self.call(|client| async move { client.write(batch).await })
+    }
+
     /// See [`crate::RawClient::batch_put`].
     pub fn batch_put(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
         self.call(|client| async move { client.batch_put(pairs).await })

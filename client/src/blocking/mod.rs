@@ -46,10 +46,23 @@ impl RawClient {
     /// # Errors
     /// When none answers before the deadline, or the system has no thread left.
     pub fn connect(placements: &[String], options: Options) -> Result<RawClient, Error> {
+        RawClient::connect_with(placements, options, crate::Credentials::default())
+    }
+
+    /// The same with TLS and an identity.
+    ///
+    /// # Errors
+    /// As [`RawClient::connect`], or the identity is refused.
+    pub fn connect_with(
+        placements: &[String],
+        options: Options,
+        credentials: crate::Credentials,
+    ) -> Result<RawClient, Error> {
         let worker = Worker::start()?;
         let placements = placements.to_vec();
-        let client =
-            worker.wait(async move { crate::RawClient::connect(&placements, options).await })?;
+        let client = worker.wait(async move {
+            crate::RawClient::connect_with(&placements, options, credentials).await
+        })?;
         Ok(RawClient { client, worker })
     }
 

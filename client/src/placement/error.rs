@@ -41,6 +41,12 @@ pub enum CallError {
         /// Its reason, as a sentence.
         message: String,
     },
+    /// Placement does not accept the caller's identity. A store waits for that to be mended.
+    #[error("the placement driver refuses the connection: {message}")]
+    Unauthenticated {
+        /// Its reason, as a sentence.
+        message: String,
+    },
     /// The placement driver is of a release that does not know the request.
     #[error("the placement driver is too old for this request")]
     Unsupported,
@@ -81,7 +87,9 @@ impl From<CallError> for LookupFailure {
             | CallError::NoAnswer { cause }
             | CallError::Undetermined { cause } => LookupFailure::Unreachable { cause },
             CallError::NoLeader { message } => LookupFailure::NoLeader { message },
-            CallError::Refused { message, .. } => LookupFailure::Unknown { message },
+            CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
+                LookupFailure::Unknown { message }
+            }
             CallError::Unsupported | CallError::OtherCluster { .. } => LookupFailure::Unknown {
                 message: error.to_string(),
             },

@@ -21,7 +21,7 @@ pub(super) struct Members {
     /// The error of a given address that cannot be used; `addresses` does not hold it.
     refusal: Option<AddressError>,
     /// Where something else answered than a placement member.
-    strangers: Vec<Address>,
+    non_members: Vec<Address>,
     /// The position of the member to ask first the next time that no leader is known.
     next: usize,
     /// The member that leads, if that is known.
@@ -48,7 +48,7 @@ impl Members {
             given: addresses.len(),
             addresses,
             refusal,
-            strangers: Vec::new(),
+            non_members: Vec::new(),
             next: 0,
             leader: None,
             asked: Duration::ZERO,
@@ -85,20 +85,20 @@ impl Members {
 
     /// Something else than a placement member answered there. Later, a member may have left its
     /// address to another process, so this counts only until the first member is found.
-    pub(super) fn add_stranger(&mut self, address: &Address) {
-        if self.cluster_id == 0 && !self.strangers.contains(address) {
-            self.strangers.push(address.clone());
+    pub(super) fn add_non_member(&mut self, address: &Address) {
+        if self.cluster_id == 0 && !self.non_members.contains(address) {
+            self.non_members.push(address.clone());
         }
     }
 
     /// Why waiting is of no use: none of the addresses given can be a placement member's.
     pub(super) fn wrong_address(&self) -> Option<String> {
-        let is_stranger = |address| self.strangers.contains(address);
-        if self.cluster_id != 0 || !self.addresses.iter().all(is_stranger) {
+        let is_non_member = |address| self.non_members.contains(address);
+        if self.cluster_id != 0 || !self.addresses.iter().all(is_non_member) {
             return None;
         }
         let refusal = self.refusal.as_ref().map(AddressError::to_string);
-        refusal.or_else(|| self.strangers.first().map(address::not_placement))
+        refusal.or_else(|| self.non_members.first().map(address::not_placement))
     }
 
     /// All members in the order to ask them; the next time another one is first.

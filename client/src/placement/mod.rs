@@ -24,9 +24,9 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tinykv_proto::pdpb;
+use tinykv_tls::{Channel, Credentials};
 use tokio::time::{sleep, timeout_at};
 use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Status};
 
 use crate::address::Address;
@@ -60,6 +60,8 @@ pub struct Link {
     sender: Mutex<pdpb::RequestHeader>,
     /// The value of `tinykv_proto::ASKER_METADATA` in each request, if there is one.
     key_view: Option<&'static str>,
+    /// See [`Link::denial`].
+    denial: Mutex<Option<String>>,
     /// How long a call may take.
     timeout: Duration,
 }
@@ -77,8 +79,17 @@ impl Link {
     /// A link over some of the members, `host:port` each, perhaps with `http://`. A call may take so
     /// long.
     pub fn new<A: AsRef<str>>(addresses: &[A], timeout: Duration) -> Link {
+        Link::new_with(addresses, timeout, Credentials::default())
+    }
+
+    /// The same with TLS and an identity.
+    pub fn new_with<A: AsRef<str>>(
+        addresses: &[A],
+        timeout: Duration,
+        credentials: Credentials,
+    ) -> Link {
         let clock = Clock::new();
-        let connections = Arc::new(Connections::new(clock));
+        let connections = Arc::new(Connections::new(clock, credentials));
         Link::over(clock, connections, addresses, timeout)
     }
 
@@ -95,6 +106,7 @@ impl Link {
             members: Mutex::new(Members::new(addresses)),
             sender: Mutex::default(),
             key_view: None,
+            denial: Mutex::default(),
             timeout,
         }
     }
@@ -112,6 +124,16 @@ impl Link {
             self.members.lock().set_cluster_id(sender.cluster_id);
         }
         *self.sender.lock() = sender;
+    }
+
+    /// The credentials that it connects with.
+    pub fn credentials(&self) -> &Credentials {
+        &self.connections.credentials
+    }
+
+    /// Why placement refused the identity in its latest answer, if it did.
+    pub(crate) fn denial(&self) -> Option<String> {
+        self.denial.lock().clone()
     }
 
     /// The header of a request.
@@ -288,6 +310,7 @@ impl Link {
                 ) => {
                     failure.get_or_insert(Err(reason));
                 }
+                Err(told @ CallError::Unauthenticated { .. }) => return Err(told),
                 Err(told) => failure = Some(Ok(told)),
             }
         }
@@ -330,7 +353,15 @@ impl Link {
             let metadata = request.metadata_mut();
             metadata.insert(tinykv_proto::ASKER_METADATA, key_view);
         }
-        match timeout_at(until, R::send(connection.channel.clone(), request)).await {
+        let answer = timeout_at(until, R::send(connection.channel.clone(), request)).await;
+        if let Ok(answer) = &answer {
+            let denial = answer
+                .as_ref()
+                .err()
+                .filter(|it| it.code() == Code::Unauthenticated);
+            *self.denial.lock() = denial.map(|status| status.message().to_owned());
+        }
+        match answer {
             Ok(Ok(response)) => {
                 self.connections.on_answer(&connection);
                 let response = response.into_inner();
@@ -354,7 +385,7 @@ impl Link {
                     })
                 }
                 None if status.code() == Code::Unimplemented && self.cluster_id() == 0 => {
-                    self.members.lock().add_stranger(member);
+                    self.members.lock().add_non_member(member);
                     Err(unreachable("no placement member answers there"))
                 }
                 None => Err(told(&status, about(status.message()))),
@@ -380,6 +411,9 @@ fn told(status: &Status, message: String) -> CallError {
     match status.code() {
         Code::InvalidArgument => refused(pdpb::ErrorType::InvalidValue),
         Code::FailedPrecondition | Code::PermissionDenied => refused(pdpb::ErrorType::Unknown),
+        Code::Unauthenticated => CallError::Unauthenticated {
+            message: status.message().to_owned(),
+        },
         Code::Unavailable => CallError::NoLeader { message },
         Code::Unimplemented => CallError::Unsupported,
         _ => CallError::NoAnswer { cause: message },

@@ -1,9 +1,12 @@
 //! The requests to the placement driver: how each is sent.
 
+use futures::stream;
+use tinykv_proto::keyspacepb::keyspace_client::KeyspaceClient;
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::placement::placement_client::PlacementClient;
-use tinykv_proto::{pdpb, placement};
-use tonic::transport::Channel;
+use tinykv_proto::security::access_client::AccessClient;
+use tinykv_proto::{keyspacepb, pdpb, placement, security};
+use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
 /// Bytes of an answer at most: an overview of many regions is large.
@@ -64,6 +67,31 @@ impl PlacementRequest for GetPrevRegionRequest {
     }
 }
 
+/// Timestamps: a stream of one request. Whatever is drawn and not used is lost, which does no harm.
+impl PlacementRequest for pdpb::TsoRequest {
+    type Response = pdpb::TsoResponse;
+    const DELIVERY: Delivery = Delivery::AtLeastOnce;
+
+    async fn send(
+        channel: Channel,
+        request: Request<Self>,
+    ) -> Result<Response<Self::Response>, Status> {
+        let request = request.map(|request| stream::iter([request]));
+        let answers = PdClient::new(channel).tso(request).await?;
+        let answer = answers.into_inner().message().await?;
+        let answer = answer.ok_or_else(|| Status::unavailable("the stream brought no timestamp"));
+        answer.map(Response::new)
+    }
+
+    fn set_header(&mut self, header: pdpb::RequestHeader) {
+        self.header = Some(header);
+    }
+
+    fn error(response: &Self::Response) -> Option<&pdpb::Error> {
+        response.header.as_ref()?.error.as_ref()
+    }
+}
+
 macro_rules! requests {
     ($client:ident, $delivery:ident, $package:ident: $($method:ident($request:ident) -> $response:ident,)*) => {$(
         impl PlacementRequest for $package::$request {
@@ -97,12 +125,18 @@ requests! { PdClient, AtLeastOnce, pdpb:
     get_store(GetStoreRequest) -> GetStoreResponse,
     get_all_stores(GetAllStoresRequest) -> GetAllStoresResponse,
     alloc_id(AllocIdRequest) -> AllocIdResponse,
+    get_gc_safe_point(GetGcSafePointRequest) -> GetGcSafePointResponse,
+    update_service_gc_safe_point(UpdateServiceGcSafePointRequest) -> UpdateServiceGcSafePointResponse,
     is_bootstrapped(IsBootstrappedRequest) -> IsBootstrappedResponse,
     bootstrap(BootstrapRequest) -> BootstrapResponse,
     put_store(PutStoreRequest) -> PutStoreResponse,
     store_heartbeat(StoreHeartbeatRequest) -> StoreHeartbeatResponse,
     ask_batch_split(AskBatchSplitRequest) -> AskBatchSplitResponse,
     report_batch_split(ReportBatchSplitRequest) -> ReportBatchSplitResponse,
+}
+
+requests! { KeyspaceClient, AtLeastOnce, keyspacepb:
+    load_keyspace(LoadKeyspaceRequest) -> LoadKeyspaceResponse,
 }
 
 requests! { PlacementClient, AtLeastOnce, placement:
@@ -116,9 +150,18 @@ requests! { PlacementClient, AtLeastOnce, placement:
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
     remove_tombstones(RemoveTombstonesRequest) -> RemoveTombstonesResponse,
+    report_lock_waits(ReportLockWaitsRequest) -> ReportLockWaitsResponse,
 }
 
 requests! { PlacementClient, AtMostOnce, placement:
     add_operator(AddOperatorRequest) -> AddOperatorResponse,
     cancel_operator(CancelOperatorRequest) -> CancelOperatorResponse,
+}
+
+requests! { AccessClient, AtLeastOnce, security:
+    get_policy(GetPolicyRequest) -> GetPolicyResponse,
+}
+
+requests! { AccessClient, AtMostOnce, security:
+    change_policy(ChangePolicyRequest) -> ChangePolicyResponse,
 }

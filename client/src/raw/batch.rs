@@ -13,37 +13,26 @@ use tinykv_proto::store::RawRemoveRequest;
 
 use super::RawClient;
 use super::expiry::ttl_ms;
-use crate::batch::{Item, Parts, part_len, sort_and_deduplicate};
+use crate::batch::{Item, Parts, sort_and_deduplicate};
 use crate::error::{BatchError, Error, FailedPart};
 use crate::retry::Target;
-use crate::routing::Point;
-use crate::shell::Rpc;
-
-/// Parts of a batch under way at once.
-const PARTS_AT_ONCE: usize = 8;
+use crate::shell::{PARTS_AT_ONCE, Rpc};
 
 impl RawClient {
     /// The keys that have values, with these, in key order.
     pub async fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {
         keys.iter().try_for_each(|key| check_key(key))?;
-        let deadline = self.deadline();
         let keys = sort_and_deduplicate(keys);
-        let groups = self.group(&keys, deadline).await?;
         let request = |keys: &[Bytes]| kvrpcpb::RawBatchGetRequest {
             keys: keys.to_vec(),
             ..Default::default()
         };
-        let mut found = Vec::new();
-        // A list and no lazy stream: a closure that borrows would keep this from being `Send`.
-        let reads: Vec<_> = groups
+        let answers = self.driver.call_all(&keys, self.deadline(), request);
+        let pairs = answers
+            .await?
             .into_iter()
-            .map(|group| self.read_group(group, deadline, request))
-            .collect();
-        let mut groups = stream::iter(reads).buffered(PARTS_AT_ONCE);
-        while let Some(pairs) = groups.next().await {
-            found.extend(pairs?);
-        }
-        Ok(found)
+            .flat_map(|(_, response)| response.pairs);
+        Ok(pairs.map(|pair| (pair.key, pair.value)).collect())
     }
 
     /// Stores values. Of several for one key the last stays.
@@ -95,7 +84,7 @@ impl RawClient {
             ttls_ms: items.iter().map(|(.., ms)| *ms).collect(),
             ..Default::default()
         };
-        self.write(items, request, |_| 0).await.map(|_| ())
+        self.write_parts(items, request, |_| 0).await.map(|_| ())
     }
 
     /// Stores values that live so many seconds; 0: for ever.
@@ -120,7 +109,7 @@ impl RawClient {
             ttl,
             ..Default::default()
         };
-        self.write(pairs, request, |_| 0).await.map(|_| ())
+        self.write_parts(pairs, request, |_| 0).await.map(|_| ())
     }
 
     /// Removes keys; missing ones are fine.
@@ -132,7 +121,7 @@ impl RawClient {
             keys: keys.to_vec(),
             ..Default::default()
         };
-        self.write(keys, request, |_| 0).await.map(|_| ())
+        self.write_parts(keys, request, |_| 0).await.map(|_| ())
     }
 
     /// Removes keys and tells how many of them existed; one named twice counts once.
@@ -144,11 +133,12 @@ impl RawClient {
             keys: keys.to_vec(),
             ..Default::default()
         };
-        self.write(keys, request, |response| response.removed).await
+        self.write_parts(keys, request, |response| response.removed)
+            .await
     }
 
     /// Writes a batch, part by part, and reports on every key; adds up what the parts tell.
-    async fn write<T, R>(
+    async fn write_parts<T, R>(
         &self,
         items: Vec<T>,
         request: impl Fn(&[T]) -> R + Send + Sync + Copy,
@@ -160,7 +150,7 @@ impl RawClient {
     {
         let deadline = self.deadline();
         let items = sort_and_deduplicate(items);
-        let groups = match self.group(&items, deadline).await {
+        let groups = match self.driver.group(&items, deadline).await {
             Ok(groups) => groups,
             Err(error) => {
                 let keys = items.iter().map(|item| item.key().clone()).collect();
@@ -187,26 +177,6 @@ impl RawClient {
         } else {
             Err(report)
         }
-    }
-
-    /// Reads what was one region's when the batch was cut, and is several regions' if that was
-    /// split since.
-    async fn read_group(
-        &self,
-        group: &[Bytes],
-        deadline: Duration,
-        request: impl Fn(&[Bytes]) -> kvrpcpb::RawBatchGetRequest + Send + Sync + Copy,
-    ) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let mut pairs = Vec::new();
-        let mut parts = Parts::new(group);
-        while let Some(point) = parts.point() {
-            let request = |target: &Target| request(parts.part(&target.route));
-            let (response, _) = self.driver.call(point, deadline, request).await?;
-            let found = response.pairs.into_iter();
-            pairs.extend(found.map(|pair| (pair.key, pair.value)));
-            parts.take();
-        }
-        Ok(pairs)
     }
 
     /// Writes what was one region's when the batch was cut, and is several regions' if that was
@@ -244,25 +214,5 @@ impl RawClient {
             }
         }
         (report, total)
-    }
-
-    /// Cuts sorted items into what one request each can carry, by the routes known now.
-    async fn group<'a, T: Item>(
-        &self,
-        items: &'a [T],
-        deadline: Duration,
-    ) -> Result<Vec<&'a [T]>, Error> {
-        let mut groups = Vec::new();
-        let mut rest = items;
-        while let Some(first) = rest.first() {
-            let route = self
-                .driver
-                .locate(Point::At(first.key().clone()), deadline)
-                .await?;
-            let (group, after) = rest.split_at(part_len(rest, &route).max(1));
-            groups.push(group);
-            rest = after;
-        }
-        Ok(groups)
     }
 }

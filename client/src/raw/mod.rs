@@ -6,15 +6,17 @@ mod expiry;
 mod range;
 mod scan;
 mod transact;
+mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::{check_key, check_value};
+use tinykv_keys::{Asker, check_key, check_value};
 use tinykv_proto::kvrpcpb;
 
-use crate::error::{Error, Reason};
+use crate::Credentials;
+use crate::error::Error;
 use crate::range::Visit;
 use crate::retry::Target;
 use crate::route_fallback::RouteFallback;
@@ -25,6 +27,7 @@ pub use atomic::{Condition, PutOptions, Swap};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
 pub use transact::{EncodedTransaction, TransactError};
+pub use write::WriteBatch;
 
 /// What can be set for a client. The defaults are good for most.
 #[derive(Clone, Debug)]
@@ -75,7 +78,16 @@ impl RawClient {
     /// ([`PlacementAddresses`](crate::PlacementAddresses) checks them before); some of them are
     /// enough. Fails if none answers before the deadline.
     pub async fn connect(placements: &[String], options: Options) -> Result<RawClient, Error> {
-        let client = RawClient::new(placements, options);
+        RawClient::connect_with(placements, options, Credentials::default()).await
+    }
+
+    /// The same with TLS and an identity.
+    pub async fn connect_with(
+        placements: &[String],
+        options: Options,
+        credentials: Credentials,
+    ) -> Result<RawClient, Error> {
+        let client = RawClient::new_with(placements, options, credentials);
         client
             .driver
             .locate(Point::At(Bytes::new()), client.deadline())
@@ -83,10 +95,19 @@ impl RawClient {
         Ok(client)
     }
 
-    /// The same, without asking anybody yet: the first call does.
+    /// The same as [`RawClient::connect`], without asking anybody yet: the first call does.
     pub fn new(placements: &[String], options: Options) -> RawClient {
+        RawClient::new_with(placements, options, Credentials::default())
+    }
+
+    /// The same with TLS and an identity.
+    pub fn new_with(
+        placements: &[String],
+        options: Options,
+        credentials: Credentials,
+    ) -> RawClient {
         RawClient {
-            driver: Arc::new(Driver::new(placements, None)),
+            driver: Arc::new(Driver::new(placements, Asker::Raw, None, credentials)),
             options,
         }
     }
@@ -97,8 +118,23 @@ impl RawClient {
         placements: &[String],
         options: Options,
     ) -> RawClient {
+        RawClient::beside_with(known, placements, options, Credentials::default())
+    }
+
+    /// The same with TLS and an identity.
+    pub fn beside_with(
+        known: Arc<dyn RouteFallback>,
+        placements: &[String],
+        options: Options,
+        credentials: Credentials,
+    ) -> RawClient {
         RawClient {
-            driver: Arc::new(Driver::new(placements, Some(known))),
+            driver: Arc::new(Driver::new(
+                placements,
+                Asker::Raw,
+                Some(known),
+                credentials,
+            )),
             options,
         }
     }
@@ -184,13 +220,7 @@ impl RawClient {
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {
-        let Some(point) = visit.point() else {
-            return Ok(());
-        };
-        let request = |target: &Target| visit.request(&target.route);
-        let (response, route) = self.driver.call(point, self.deadline(), request).await?;
-        visit.on_answer(&route, response);
-        Ok(())
+        self.driver.go_on(visit, self.deadline()).await
     }
 
     /// Makes all calls of a visit.
@@ -207,13 +237,5 @@ impl RawClient {
     /// When a call that begins now has to be over.
     fn deadline(&self) -> Duration {
         self.driver.clock.now() + self.options.deadline
-    }
-}
-
-/// Refuses a bound that is longer than a key can be; an empty one is no bound.
-fn check_bound(bound: &[u8]) -> Result<(), Error> {
-    match check_key(bound) {
-        Err(tinykv_keys::LimitError::EmptyKey) | Ok(()) => Ok(()),
-        Err(error) => Err(Error::before(Reason::Invalid(error))),
     }
 }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{RawClient, check_bound};
+use super::RawClient;
 use crate::error::{Error, RangeError};
-use crate::range::{Checksum, Count, Removal, Sum};
+use crate::range::{Checksum, Count, Removal, Sum, check_bound};
 
 impl RawClient {
     /// Removes every key from `lower` to below `upper`; an empty `upper` means all from there.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tinykv_proto::kvrpcpb::KvPair;
 
-use super::{Expiry, RawClient, check_bound};
+use super::{Expiry, RawClient};
 use crate::error::Error;
-use crate::range::{Pages, Scan, Visit};
+use crate::range::{Pages, Scan, Visit, check_bound};
 
 /// Ranges read at once.
 const SCANS_AT_ONCE: usize = 8;
@@ -97,7 +97,7 @@ impl ExpiryScan {
             if let Some(error) = &self.refused {
                 return Err(error.clone());
             }
-            self.client.go_on(&mut self.pages).await?;
+            Box::pin(self.client.go_on(&mut self.pages)).await?;
             let page = std::mem::take(&mut self.pages.page);
             let ttls_ms = std::mem::take(&mut self.pages.ttls_ms);
             if page.is_empty() {
@@ -144,7 +144,7 @@ impl ScanStream {
             if let Some(error) = &self.refused {
                 return Err(error.clone());
             }
-            self.client.go_on(&mut self.pages).await?;
+            Box::pin(self.client.go_on(&mut self.pages)).await?;
             self.page = std::mem::take(&mut self.pages.page).into();
         }
     }

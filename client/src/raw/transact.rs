@@ -1,11 +1,11 @@
-//! Transactions on the keys of one region, for stores: they know how steps are encoded.
+//! Transactions on raw keys, for stores: they know how steps are encoded.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use thiserror::Error as ThisError;
 use tinykv_keys::RoutingKey;
-use tinykv_proto::store::RawTransactRequest;
+use tinykv_proto::store::{RawTransactRequest, RawWriteRequest};
 
 use super::RawClient;
 use crate::error::Error;
@@ -47,6 +47,43 @@ impl EncodedTransaction {
 }
 
 impl RawClient {
+    /// Like [`RawClient::transact`], but keys without keyspace may lie in any regions if the cluster version is 4 or
+    /// higher.
+    pub async fn transact_anywhere(
+        &self,
+        transaction: EncodedTransaction,
+    ) -> Result<Bytes, TransactError> {
+        let ends = transaction.keys.first().zip(transaction.keys.last());
+        let Some((first, last)) =
+            ends.filter(|(first, last)| first != last && !transaction.has_keyspaces)
+        else {
+            return self.transact(transaction).await;
+        };
+        let (point, deadline) = (Point::At(first.clone()), self.deadline());
+        let route = self.driver.locate(point.clone(), deadline).await?;
+        // Stores of older releases know this call alone.
+        if route.bounds().contains(last) {
+            match self.transact(transaction.clone()).await {
+                Err(TransactError::Apart(_)) => {}
+                ended => return ended,
+            }
+        }
+        let request = |_: &Target| {
+            Ok(RawWriteRequest {
+                command: transaction.command.clone(),
+                ..Default::default()
+            })
+        };
+        let (response, _) = self
+            .driver
+            .call_as(transaction.access, point, deadline, request)
+            .await?;
+        match response.outcome.is_empty() {
+            true => Err(TransactError::Apart([first.clone(), last.clone()])),
+            false => Ok(response.outcome),
+        }
+    }
+
     /// Hands a transaction to the leader of the region in which all of its keys lie, and returns the
     /// encoded outcome.
     pub async fn transact(&self, transaction: EncodedTransaction) -> Result<Bytes, TransactError> {

@@ -25,7 +25,8 @@ const AT_ONCE_MAX: u32 = 3;
 /// Whether a request changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It may be repeated.
+    /// It may be repeated: it reads, or its second arrival changes nothing, as with all requests of
+    /// transactions over regions.
     Read,
     /// It may be repeated only after proof that it was not applied.
     Write,

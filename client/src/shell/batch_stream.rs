@@ -28,10 +28,10 @@ use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_proto::tikvpb::{
     BatchCommandsEmptyRequest, BatchCommandsRequest, BatchCommandsResponse,
 };
+use tinykv_tls::Channel;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use super::connections::{LastReceived, last_cause};

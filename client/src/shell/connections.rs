@@ -14,8 +14,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
+use tinykv_tls::{Channel, Credentials};
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
@@ -40,6 +41,7 @@ const CONNECTIONS_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct Connections {
     clock: Clock,
+    pub(crate) credentials: Credentials,
     pool: Mutex<Pool>,
 }
 
@@ -79,16 +81,20 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    pub(crate) fn new(clock: Clock) -> Connections {
+    pub(crate) fn new(clock: Clock, credentials: Credentials) -> Connections {
         Connections {
             clock,
+            credentials,
             pool: Mutex::new(Pool::default()),
         }
     }
 
     /// The connection to an address, made now if there is none. Fails with a sentence.
     pub(crate) async fn get(&self, address: &str) -> Result<Connection, Arc<str>> {
-        let (address, pooled) = self.pool.lock().pooled(address, self.clock);
+        let (address, pooled) = self
+            .pool
+            .lock()
+            .pooled(address, self.clock, &self.credentials);
         match pooled.channel.clone().await {
             Ok(channel) => Ok(Connection {
                 channel,
@@ -145,7 +151,12 @@ impl LastReceived {
 
 impl Pool {
     /// The connection to an address, begun now if there is none.
-    fn pooled(&mut self, address: &str, clock: Clock) -> (Arc<str>, Pooled) {
+    fn pooled(
+        &mut self,
+        address: &str,
+        clock: Clock,
+        credentials: &Credentials,
+    ) -> (Arc<str>, Pooled) {
         if let Some((address, pooled)) = self.by_address.get_key_value(address) {
             return (address.clone(), pooled.clone());
         }
@@ -156,7 +167,9 @@ impl Pool {
         let address: Arc<str> = Arc::from(address);
         let pooled = Pooled {
             number: self.next_number,
-            channel: connect(address.clone()).boxed().shared(),
+            channel: connect(address.clone(), credentials.clone())
+                .boxed()
+                .shared(),
             last_received: LastReceived {
                 clock,
                 at: Arc::default(),
@@ -180,7 +193,7 @@ impl Pool {
 }
 
 /// Makes a connection.
-async fn connect(address: Arc<str>) -> Result<Channel, Arc<str>> {
+async fn connect(address: Arc<str>, credentials: Credentials) -> Result<Channel, Arc<str>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| Arc::from(format!("{address} is no host:port")))?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -190,8 +203,8 @@ async fn connect(address: Arc<str>) -> Result<Channel, Arc<str>> {
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    endpoint
-        .connect()
+    credentials
+        .connect(endpoint)
         .await
         .map_err(|error| Arc::from(last_cause(&error)))
 }

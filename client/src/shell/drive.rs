@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_proto::ASKER_RAW;
+use tinykv_keys::Asker;
+use tinykv_proto::{ASKER_ENCODED, ASKER_RAW};
+use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
 use tracing::field::{Empty, display};
 use tracing::{Instrument, debug, debug_span};
@@ -21,8 +23,8 @@ use super::lookup;
 use super::rpc::Rpc;
 use crate::address::Address;
 use crate::error::{Error, Reason};
-use crate::placement::Link;
-use crate::retry::{Access, Call, LookupFailure, Random, Step, Target};
+use crate::placement::{self, Link, PlacementRequest};
+use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{OwnStore, RouteFallback};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
 use crate::wire;
@@ -31,12 +33,17 @@ use crate::wire;
 /// follow each other.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// The wait between the attempts of a request to placement.
+const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Everything calls share.
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) clock: Clock,
     connections: Arc<Connections>,
-    placement: Link,
+    pub(crate) placement: Link,
+    /// How the calls' keys stand among the bounds of regions.
+    asker: Asker,
     /// Used when placement does not answer.
     fallback: Option<Arc<dyn RouteFallback>>,
     /// The store of this process, if there is one.
@@ -57,13 +64,23 @@ struct LastAttempt {
 
 impl Driver {
     /// A driver that knows only the addresses of placement, and perhaps a fallback.
-    pub(crate) fn new(placements: &[String], fallback: Option<Arc<dyn RouteFallback>>) -> Driver {
+    pub(crate) fn new(
+        placements: &[String],
+        asker: Asker,
+        fallback: Option<Arc<dyn RouteFallback>>,
+        credentials: Credentials,
+    ) -> Driver {
         let clock = Clock::new();
-        let connections = Arc::new(Connections::new(clock));
+        let connections = Arc::new(Connections::new(clock, credentials));
         Driver {
             clock,
-            placement: Link::over(clock, connections.clone(), placements, PATIENCE)
-                .with_key_view(ASKER_RAW),
+            placement: Link::over(clock, connections.clone(), placements, PATIENCE).with_key_view(
+                match asker {
+                    Asker::Encoded => ASKER_ENCODED,
+                    Asker::Raw | Asker::Stored => ASKER_RAW,
+                },
+            ),
+            asker,
             connections,
             own: fallback.as_ref().and_then(|known| known.own_store()),
             fallback,
@@ -172,6 +189,26 @@ impl Driver {
         found.map_err(|error| Error::before(LookupFailure::from(error).into()))
     }
 
+    /// Asks placement until it answers, through elections.
+    pub(crate) async fn ask_placement<R: PlacementRequest>(
+        &self,
+        request: R,
+        deadline: Duration,
+    ) -> Result<R::Response, Error> {
+        let attempt = || {
+            let attempt_deadline = deadline.min(self.clock.now() + PATIENCE);
+            self.placement.call_by(request.clone(), attempt_deadline)
+        };
+        let answered = placement::repeat(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
+            error.is_temporary()
+                && self.lasting_failure().is_none()
+                && self.clock.now() + PLACEMENT_RETRY_INTERVAL < deadline
+        });
+        answered
+            .await
+            .map_err(|error| Error::before(LookupFailure::from(error).into()))
+    }
+
     /// The next call for the region looks it up.
     pub(crate) fn forget(&self, region: RegionId) {
         self.routes.lock().forget_region(region);
@@ -183,7 +220,12 @@ impl Driver {
         Call::new(access, point, now, deadline.saturating_sub(now), seed)
     }
 
-    /// Carries out the steps of a call up to its next attempt.
+    /// Waits between attempts that are no calls, with a jitter of their own.
+    pub(crate) fn backoff(&self) -> Backoff {
+        Backoff::new(Random::new(self.seeds.lock().next_u64()))
+    }
+
+    /// Carries out the steps of a call up to its next attempt. Look-ups are rare and large, so they are boxed.
     async fn until_sent(&self, call: &mut Call) -> Result<Target, Error> {
         loop {
             let step = call.next(&self.routes.lock(), self.clock.now());
@@ -192,24 +234,43 @@ impl Driver {
                 Step::GiveUp(error) => return Err(error),
                 Step::Wait { until } => sleep_until(self.clock.instant(until)).await,
                 Step::Locate { point, timeout } => {
-                    let located = self.look_up(&point, timeout).await;
+                    let located = Box::pin(self.look_up(&point, timeout)).await;
                     if located.is_err()
-                        && let Some(cause) = self.placement.wrong_address()
+                        && let Some(reason) = self.lasting_failure()
                     {
-                        return Err(Error::before(Reason::PlacementUnreachable { cause }));
+                        return Err(Error::before(reason));
                     }
                     call.on_located(&mut self.routes.lock(), located, self.clock.now());
                 }
                 Step::FindStore { store, timeout } => {
-                    let found = self.find_store(store, timeout).await;
+                    let found = Box::pin(self.find_store(store, timeout)).await;
                     call.on_store(&mut self.routes.lock(), store, found, self.clock.now());
                 }
             }
         }
     }
 
+    /// Why another attempt at placement is of no use.
+    fn lasting_failure(&self) -> Option<Reason> {
+        let wrong = self
+            .placement
+            .wrong_address()
+            .map(|cause| Reason::PlacementUnreachable { cause });
+        wrong.or_else(|| {
+            self.placement
+                .denial()
+                .map(|message| Reason::Refused { message })
+        })
+    }
+
     async fn look_up(&self, point: &Point, timeout: Duration) -> Result<Route, LookupFailure> {
-        let located = lookup::locate(&self.placement, point, self.lookup_deadline(timeout)).await;
+        let located = lookup::locate(
+            &self.placement,
+            self.asker,
+            point,
+            self.lookup_deadline(timeout),
+        )
+        .await;
         located.or_else(|failure| match (failure, &self.fallback) {
             (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
             (failure, Some(known)) => known.route(point).ok_or(failure),

@@ -29,7 +29,13 @@ pub(super) async fn exchange<R: Rpc>(
     let deadline = began + target.timeout;
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
         request.set_context(context);
-        return within(own, clock.instant(deadline), target.timeout, request).await;
+        return Box::pin(within(
+            own,
+            clock.instant(deadline),
+            target.timeout,
+            request,
+        ))
+        .await;
     }
     let connected = timeout_at(clock.instant(deadline), connections.get(&target.address)).await;
     let connection = match connected {
@@ -59,7 +65,7 @@ pub(super) async fn exchange<R: Rpc>(
     }
     let mut request = Request::new(request);
     request.set_timeout(deadline.saturating_sub(clock.now()));
-    let sent = R::unary(connection.channel.clone(), request);
+    let sent = Box::pin(R::unary(connection.channel.clone(), request));
     match timeout_at(clock.instant(deadline), sent).await {
         Ok(Ok(response)) => {
             connections.on_answer(&connection);

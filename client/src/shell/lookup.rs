@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::KEY_BYTES_MAX;
+use tinykv_keys::{Asker, KEY_BYTES_MAX, memcomparable};
 use tinykv_proto::pdpb;
 
 use crate::placement::{GetPrevRegionRequest, Link};
@@ -18,24 +18,25 @@ const BEYOND_ALL_KEYS: usize = KEY_BYTES_MAX / 8 * 9 + 4_096;
 /// The region that contains a point.
 pub(super) async fn locate(
     placement: &Link,
+    asker: Asker,
     point: &Point,
     deadline: Duration,
 ) -> Result<Route, LookupFailure> {
     let key = match point {
-        Point::At(key) => key.clone(),
+        Point::At(key) => bound(asker, key),
         Point::Below(limit) if limit.is_empty() => Bytes::from(vec![0xFF; BEYOND_ALL_KEYS]),
-        Point::Below(limit) => limit.clone(),
+        Point::Below(limit) => bound(asker, limit),
     };
     let request = pdpb::GetRegionRequest {
         region_key: key,
         ..pdpb::GetRegionRequest::default()
     };
     let found = placement.call_by(request.clone(), deadline).await?;
-    let found = to_route(found)?;
+    let found = to_route(asker, found)?;
     match point {
         Point::Below(limit) if !limit.is_empty() && found.start >= limit => {
             let request = GetPrevRegionRequest(request);
-            to_route(placement.call_by(request, deadline).await?)
+            to_route(asker, placement.call_by(request, deadline).await?)
         }
         _ => Ok(found),
     }
@@ -61,10 +62,21 @@ pub(super) async fn store_address(
     }
 }
 
+/// A key as placement has to be given it.
+fn bound(asker: Asker, key: &Bytes) -> Bytes {
+    match asker {
+        Asker::Encoded => Bytes::from(memcomparable::encode(key)),
+        Asker::Raw | Asker::Stored => key.clone(),
+    }
+}
+
 /// The route in an answer.
-fn to_route(answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
+fn to_route(asker: Asker, answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
     let leader = answer.leader;
-    let region = answer.region;
+    let region = answer.region.map(|region| match asker {
+        Asker::Encoded => wire::decode_bounds(region),
+        Asker::Raw | Asker::Stored => region,
+    });
     let route = region.and_then(|region| wire::route(region, leader.as_ref()));
     route.ok_or_else(|| LookupFailure::Unknown {
         message: "it has no region for the key".to_owned(),

@@ -10,9 +10,11 @@ mod connections;
 mod drive;
 mod exchange;
 mod lookup;
+mod parts;
 mod rpc;
 
 pub(crate) use clock::Clock;
 pub(crate) use connections::{Connections, has_cause, last_cause};
 pub(crate) use drive::Driver;
+pub(crate) use parts::PARTS_AT_ONCE;
 pub(crate) use rpc::Rpc;

@@ -184,3 +184,16 @@ ask!(
     Write,
     |it| told(&it.error)
 );
+ask!(
+    store::RawWriteRequest,
+    store::RawWriteResponse,
+    Write,
+    |it| told(&it.error)
+);
+// A second arrival changes nothing, so it is repeated like a read.
+ask!(
+    store::RawLockingRequest,
+    store::RawLockingResponse,
+    Read,
+    |it| told(&it.error)
+);

@@ -5,8 +5,10 @@
 
 mod ask;
 mod convert;
+mod transactional;
 mod verdict;
 
 pub use ask::Ask;
 pub use convert::{context, failure, route};
+pub use transactional::decode_bounds;
 pub use verdict::verdict;

@@ -17,6 +17,7 @@ fn its_programs_are_the_examples() {
         include_str!("../../examples/first_steps.rs"),
         include_str!("../../examples/waiting.rs"),
         include_str!("../../examples/outcomes.rs"),
+        include_str!("../../examples/transactions.rs"),
     ] {
         let block = format!("```rust\n{program}```\n");
         assert!(PAGE.contains(&block), "not on the page:\n{program}");

@@ -5,13 +5,13 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 
 use super::Coordinator;
-use crate::schedule::{Decision, ManualRefusal, Operator, Rule, SCATTERS_MAX, is_settled};
+use crate::schedule::{Cluster, Decision, ManualRefusal, Operator, Rule, SCATTERS_MAX};
 use crate::state::Settings;
 
 /// Sentences about what is waited for, at most.
 const BLOCKED_MAX: usize = 5;
 
-/// How far the regions of a wish are.
+/// How far the regions of a request are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scattering {
     /// Regions that may still be moved.
@@ -45,6 +45,7 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> Scattering {
+        let cluster = Cluster::new(&self.view, settings, now);
         let mut found = Scattering::default();
         for id in self.meant(ids) {
             if !self.view.scattering.contains_key(&id) {
@@ -54,8 +55,7 @@ impl Coordinator {
             let operator = self.view.operators.get(&id);
             found.moving += u32::from(operator.is_some_and(is_scatter));
             let known = self.view.regions.get(&id);
-            let waits = operator.is_none()
-                && known.is_some_and(|known| !is_settled(&self.view, known, settings, now));
+            let waits = operator.is_none() && known.is_some_and(|known| !cluster.is_settled(known));
             if waits && found.blocked_by.len() < BLOCKED_MAX {
                 let sentence =
                     format!("region {id} has not all its voters, healthy and with a known leader");
@@ -92,10 +92,11 @@ impl Coordinator {
         let view = &self.view;
         let rests = !planned.iter().any(|next| next.reason.rule == Rule::Scatter)
             && !view.operators.values().any(is_scatter);
+        let cluster = Cluster::new(view, settings, now);
         let mut scattering = view.scattering.clone();
         scattering.retain(|id, left| {
             let known = view.regions.get(id);
-            let waits = |known| !rests || !is_settled(view, known, settings, now);
+            let waits = |known| !rests || !cluster.is_settled(known);
             *left > 0 && known.is_some_and(waits)
         });
         self.view.scattering = scattering;

@@ -116,14 +116,14 @@ impl World {
             .map_err(|stale| stale.to_string())
     }
 
-    fn wish(&mut self, id: u64, wish: &Manual) -> Result<Option<Order>, ManualRefusal> {
+    fn request(&mut self, id: u64, request: &Manual) -> Result<Option<Order>, ManualRefusal> {
         let ids = OperatorIds {
             operator: id,
             peer: PeerId(id + 1),
         };
         let settings = *self.state.settings();
         self.coordinator
-            .admit_manual(GroupId(1_003), wish, ids, &settings, self.now)
+            .admit_manual(GroupId(1_003), request, ids, &settings, self.now)
     }
 
     /// How an operator stands: `running`, or its outcome.
@@ -163,7 +163,7 @@ fn a_split_is_done_when_all_parts_are_there_in_whatever_order_they_come() {
         let mut world = World::new();
         let parent = world.region();
         world.hear(&parent, STORES[0], 5).expect("heard");
-        let ordered = world.wish(1_200, &at(&[b"m"])).expect("it fits");
+        let ordered = world.request(1_200, &at(&[b"m"])).expect("it fits");
         let ordered = ordered.expect("an order at once");
         assert_eq!(ordered.epoch, parent.epoch);
         assert!(matches!(ordered.change, Change::Split(keys) if keys == [&b"m"[..]]));
@@ -177,7 +177,7 @@ fn a_split_is_done_when_all_parts_are_there_in_whatever_order_they_come() {
     let mut world = World::new();
     let parent = world.region();
     world.hear(&parent, STORES[0], 5).expect("heard");
-    world.wish(1_200, &at(&[])).expect("it fits");
+    world.request(1_200, &at(&[])).expect("it fits");
     let mut repeats = |after| {
         world.pass(Duration::from_millis(after));
         let heard = world.hear(&parent, STORES[0], 5).expect("heard");
@@ -207,7 +207,7 @@ fn a_split_elsewhere_or_none_at_all_is_told() {
     let mut world = World::new();
     let parent = world.region();
     world.hear(&parent, STORES[0], 5).expect("heard");
-    world.wish(1_200, &at(&[b"m"])).expect("it fits");
+    world.request(1_200, &at(&[b"m"])).expect("it fits");
     for half in world.halves(b"c") {
         world.hear(&half, STORES[0], 5).expect("heard");
     }
@@ -218,16 +218,16 @@ fn a_split_elsewhere_or_none_at_all_is_told() {
 
     let mut world = World::new();
     world.hear(&parent, STORES[0], 5).expect("heard");
-    world.wish(1_200, &at(&[])).expect("it fits");
+    world.request(1_200, &at(&[])).expect("it fits");
     for _second in 0..29 {
         world.pass(Duration::from_secs(1));
         let settings = *world.state.settings();
-        let orders = world.coordinator.nudge(&settings, world.now);
+        let orders = world.coordinator.resend_orders(&settings, world.now);
         assert_eq!(orders.len(), 1, "it is repeated until its effect shows");
     }
     world.pass(Duration::from_secs(2));
     let settings = *world.state.settings();
-    world.coordinator.nudge(&settings, world.now);
+    world.coordinator.resend_orders(&settings, world.now);
     let outcome = world.outcome(1_200);
     assert!(outcome.starts_with("timeout: the leader"), "{outcome}");
 }
@@ -265,10 +265,13 @@ fn a_transfer_by_hand_is_not_undone_within_seconds() {
     let to = Manual::TransferLeader {
         to: StoreId(STORES[1]),
     };
-    let ordered = world.wish(1_200, &to).expect("it fits").expect("an order");
+    let ordered = world
+        .request(1_200, &to)
+        .expect("it fits")
+        .expect("an order");
     assert_eq!(ordered.leader.store, StoreId(STORES[0]));
     let busy = world
-        .wish(1_202, &to)
+        .request(1_202, &to)
         .map_err(|refusal| refusal.to_string());
     assert!(busy.expect_err("busy").contains("operator 1200"));
     world.hear(&region, STORES[1], 6).expect("heard");
@@ -291,7 +294,7 @@ fn what_is_cancelled_gets_no_further_order() {
     let mut world = World::new();
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");
-    world.wish(1_200, &at(&[])).expect("it fits");
+    world.request(1_200, &at(&[])).expect("it fits");
     let idle = Which::Region(GroupId(9));
     let refused = world.coordinator.cancel(idle, world.now);
     assert_eq!(refused, Err(CancelRefusal::Idle { region: GroupId(9) }));
@@ -300,7 +303,7 @@ fn what_is_cancelled_gets_no_further_order() {
     assert_eq!(ended.ending, Ending::Cancelled(Cause::ByHand));
     world.pass(Duration::from_secs(2));
     let settings = *world.state.settings();
-    assert_eq!(world.coordinator.nudge(&settings, world.now), []);
+    assert_eq!(world.coordinator.resend_orders(&settings, world.now), []);
     let which = Which::Operator(1_200);
     let refused = world.coordinator.cancel(which, world.now);
     assert_eq!(refused, Err(CancelRefusal::Ended { id: 1_200 }));
@@ -316,7 +319,7 @@ fn the_memory_of_operators_is_bounded() {
     world.hear(&region, STORES[0], 5).expect("heard");
     let first = 2_000;
     for id in first..first + 300 {
-        world.wish(id, &at(&[])).expect("it fits");
+        world.request(id, &at(&[])).expect("it fits");
         let which = Which::Operator(id);
         world.coordinator.cancel(which, world.now).expect("at work");
     }
@@ -332,12 +335,12 @@ fn a_store_on_which_a_step_timed_out_is_avoided_for_that_region() {
     world.hear(&region, STORES[0], 5).expect("heard");
     let to = StoreId(STORES[1]);
     world
-        .wish(1_200, &Manual::TransferLeader { to })
+        .request(1_200, &Manual::TransferLeader { to })
         .expect("it fits");
     for _second in 0..11 {
         world.pass(Duration::from_secs(1));
         let settings = *world.state.settings();
-        world.coordinator.nudge(&settings, world.now);
+        world.coordinator.resend_orders(&settings, world.now);
     }
     let outcome = world.outcome(1_200);
     assert!(outcome.starts_with("timeout"), "{outcome}");

@@ -32,7 +32,7 @@ fn a_damaged_or_newer_file_is_refused() {
         assert_eq!(failure.exit_code(), 3);
         failure.to_string()
     };
-    let sealed = |body: &str| format!("{body}\n{}\n", checksum(body));
+    let sealed = |body: &str| format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()));
     for text in ["", "x", "{}\ncrc32c 00000000\n", &sealed("{}")] {
         assert!(refused(text).contains("is damaged"), "{text:?}");
     }
@@ -45,7 +45,7 @@ fn the_newest_word_about_a_member_holds_until_the_end_of_the_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
     let known = open();
-    let named = |url: &str| placement::Acquaintance {
+    let named = |url: &str| placement::KnownMember {
         member_id: 4,
         name: "m4".into(),
         url: url.into(),

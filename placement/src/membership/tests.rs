@@ -80,7 +80,7 @@ fn who_leads_hands_over_before_it_leaves() {
 }
 
 #[test]
-fn the_only_voter_lets_its_heir_in_before_it_leaves() {
+fn the_only_voter_lets_its_successor_in_before_it_leaves() {
     let (mut state, mut region) = founded();
     region.peers.truncate(1);
     for id in [2, 3] {
@@ -179,17 +179,26 @@ fn who_leaves_is_refused_only_when_its_peer_is_gone() {
 #[test]
 fn a_member_is_needed_while_too_few_of_the_others_answer() {
     let (_, region) = founded();
-    let needed = |silent: &[(u64, u64)]| {
+    let needed = |silent: &[(u64, u64)], behind: &[PeerId]| {
         let silent = silent.iter();
         let silent: Vec<_> = silent
             .map(|(id, seconds)| (PeerId(*id), Duration::from_secs(*seconds)))
             .collect();
-        why_needed(&region, PeerId(1), &silent)
+        why_needed(&region, PeerId(1), &silent, behind)
     };
-    assert_eq!(needed(&[]), None);
-    assert_eq!(needed(&[(2, 1), (1, 60)]), None);
-    assert!(needed(&[(2, 4)]).is_some_and(|why| why.contains("of the 2 members")));
-    let unknown = why_needed(&region, PeerId(77), &[(PeerId(2), Duration::from_secs(60))]);
+    assert_eq!(needed(&[], &[]), None);
+    assert_eq!(needed(&[(2, 1), (1, 60)], &[PeerId(1)]), None);
+    assert!(
+        needed(&[], &[PeerId(2)]).is_some(),
+        "a new leader has not heard of it"
+    );
+    assert!(needed(&[(2, 4)], &[]).is_some_and(|why| why.contains("of the 2 members")));
+    let unknown = why_needed(
+        &region,
+        PeerId(77),
+        &[(PeerId(2), Duration::from_secs(60))],
+        &[],
+    );
     assert_eq!(unknown, None);
 }
 

@@ -17,9 +17,10 @@ use tinykv_proto::placement::{
 };
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome};
+use tinykv_tls::{Channel, Credentials};
 use tokio::sync::watch;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::Platform;
 use crate::group::GROUP;
@@ -35,6 +36,7 @@ pub(crate) struct NodePlatform {
     node: NodeHandle<Machine>,
     env: Arc<dyn Env>,
     record: Arc<IdentityRecord>,
+    credentials: Credentials,
     /// Connections to the other members and where they lead, made when they are first needed.
     channels: Mutex<BTreeMap<PeerId, (String, Channel)>>,
 }
@@ -44,11 +46,13 @@ impl NodePlatform {
         node: NodeHandle<Machine>,
         env: Arc<dyn Env>,
         record: Arc<IdentityRecord>,
+        credentials: Credentials,
     ) -> NodePlatform {
         NodePlatform {
             node,
             env,
             record,
+            credentials,
             channels: Mutex::default(),
         }
     }
@@ -60,7 +64,9 @@ impl NodePlatform {
             _ => {
                 let endpoint = Endpoint::from_shared(url.to_owned())
                     .map_err(|_| Status::not_found("there is no such member"))?;
-                let channel = endpoint.connect_timeout(CONNECT_TIME_MAX).connect_lazy();
+                let channel = self
+                    .credentials
+                    .connect_lazy(&endpoint.connect_timeout(CONNECT_TIME_MAX));
                 channels.insert(member, (url.to_owned(), channel.clone()));
                 channel
             }
@@ -110,6 +116,7 @@ impl Platform for NodePlatform {
             peer: None,
             term,
             deadline,
+            answer_by: deadline,
         };
         Box::pin(self.node.propose(target, command))
     }

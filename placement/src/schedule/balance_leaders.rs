@@ -6,36 +6,26 @@
 //! leader is not new either, that are not hot, and whose peer there is caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::cluster::Cluster;
 use super::heat::Heat;
-use super::reason::{Fact, Reason, Rule, Why};
-use super::safety::is_healthy;
+use super::reason::{Fact, Rule, Why};
 use super::scales::{Scales, Weighed, gather};
 use super::{Action, Decision};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// Plans transfers; at most `room`, and none for regions that `planned` is about.
-pub(super) fn balance(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    let mut balancer = Balancer::new(view, settings, now, planned);
-    let max = settings.transfers_max as usize;
-    gather(view, Rule::BalanceLeaders, max, room, || balancer.next())
+pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    let mut balancer = Balancer::new(cluster, planned);
+    let max = cluster.settings.transfers_max as usize;
+    gather(cluster, Rule::BalanceLeaders, max, room, || balancer.next())
 }
 
 struct Balancer<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     /// Leaders per store.
     scales: Scales,
     /// Regions that something is being done to.
@@ -46,22 +36,15 @@ struct Balancer<'a> {
 }
 
 impl<'a> Balancer<'a> {
-    fn new(
-        view: &'a ClusterView,
-        settings: &'a Settings,
-        now: Duration,
-        planned: &[Decision],
-    ) -> Balancer<'a> {
+    fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Balancer<'a> {
         let mut balancer = Balancer {
-            view,
-            settings,
-            now,
-            scales: Scales::of_leaders(view, settings, now),
+            cluster,
+            scales: Scales::of_leaders(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
             settled: BTreeMap::new(),
-            heat: Heat::new(view, settings, now),
+            heat: Heat::new(cluster),
         };
-        balancer.busy.extend(view.operators.regions());
+        balancer.busy.extend(cluster.view.operators.regions());
         balancer.sort_out();
         balancer
     }
@@ -71,7 +54,7 @@ impl<'a> Balancer<'a> {
         if self.pairs().is_empty() {
             return;
         }
-        for region in self.view.regions.values() {
+        for region in self.cluster.view.regions.values() {
             if let Some(leader) = region.leader.filter(|_| self.is_settled(region)) {
                 self.settled.entry(leader.store).or_default().push(region);
             }
@@ -93,32 +76,28 @@ impl<'a> Balancer<'a> {
     }
 
     fn pairs(&self) -> Vec<(Weighed, Weighed)> {
-        self.scales.pairs(self.settings.leader_difference_max)
+        self.scales
+            .pairs(self.cluster.settings.leader_difference_max)
     }
 
     fn is_settled(&self, region: &RegionView) -> bool {
-        let led = self.now.saturating_sub(region.leader_since);
-        led >= self.settings.leader_settle()
-            && region.voters().count() >= self.view.replicas_wanted as usize
+        let led = self.cluster.now.saturating_sub(region.leader_since);
+        led >= self.cluster.settings.leader_settle()
+            && region.voters().count() >= self.cluster.view.replicas_wanted as usize
             && region.learners().next().is_none()
             && !region.is_joint()
             && !self.heat.is_hot(region)
             && !self.busy.contains(&region.region.id)
-            && !self.view.is_left_alone(region, self.settings, self.now)
+            && !self.cluster.is_left_alone(region)
     }
 
     fn fits(&self, region: &RegionView, to: StoreId) -> bool {
-        let successor = region.region.peer_on(to);
-        !self.busy.contains(&region.region.id)
-            && successor
-                .is_some_and(|peer| is_healthy(self.view, region, peer, self.settings, self.now))
+        !self.busy.contains(&region.region.id) && self.cluster.may_lead(region, to)
     }
 
     fn decide(&self, region: &RegionView, from: Weighed, to: Weighed) -> Decision {
         let losers = self.scales.losers(from.0, to.0, |store, leaders| {
-            let peer = region.region.peer_on(store);
-            let follows = |peer| is_healthy(self.view, region, peer, self.settings, self.now);
-            match peer.is_some_and(follows) {
+            match self.cluster.may_lead(region, store) {
                 true => Why::Score(i64::from(leaders)),
                 false => Why::NotCurrent,
             }
@@ -129,23 +108,20 @@ impl<'a> Balancer<'a> {
             ("leaders at the target", u64::from(to.1)),
             (
                 "difference left alone",
-                u64::from(self.settings.leader_difference_max),
+                u64::from(self.cluster.settings.leader_difference_max),
             ),
         ];
-        Decision {
-            region: region.region.id,
-            epoch: region.region.epoch,
-            action: Action::TransferLeader {
-                from: from.0,
-                to: to.0,
-            },
-            reason: Reason {
-                rule: Rule::BalanceLeaders,
-                facts: Fact::list(facts),
-                chosen: Some((to.0, i64::from(to.1))),
-                losers,
-                neighbours: Vec::new(),
-            },
-        }
+        let action = Action::TransferLeader {
+            from: from.0,
+            to: to.0,
+        };
+        Decision::new(
+            region,
+            action,
+            Rule::BalanceLeaders,
+            Fact::list(facts),
+            to,
+            losers,
+        )
     }
 }

@@ -9,19 +9,17 @@
 //! nothing is being repaired anywhere: what is missing goes first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::heat::Heat;
 use super::locations::Locations;
-use super::reason::{Fact, Reason, Rule, Why};
-use super::safety::is_settled;
+use super::reason::{Fact, Rule, Why};
 use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// The difference of region counts between two stores that is left alone, at least.
 const DIFFERENCE_MAX: u32 = 2;
@@ -31,28 +29,24 @@ const DIFFERENCE_SHARE: u32 = 20;
 const MOVES_MAX: usize = 4;
 
 /// Plans moves; at most `room`, and none for regions that `planned` is about.
-pub(super) fn balance(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
+pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let repairs = planned.iter().map(|decision| decision.reason.rule);
-    let under_way = view.operators.values().map(|operator| operator.reason.rule);
+    let under_way = cluster
+        .view
+        .operators
+        .values()
+        .map(|operator| operator.reason.rule);
     if repairs.chain(under_way).any(Rule::is_repair) {
         return Vec::new();
     }
-    let mut balancer = Balancer::new(view, settings, now, planned);
-    gather(view, Rule::BalanceRegions, MOVES_MAX, room, || {
+    let mut balancer = Balancer::new(cluster, planned);
+    gather(cluster, Rule::BalanceRegions, MOVES_MAX, room, || {
         balancer.next()
     })
 }
 
 struct Balancer<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     /// Regions per store.
     scales: Scales,
     /// Peers on their way to each store.
@@ -67,29 +61,22 @@ struct Balancer<'a> {
 }
 
 impl<'a> Balancer<'a> {
-    fn new(
-        view: &'a ClusterView,
-        settings: &'a Settings,
-        now: Duration,
-        planned: &[Decision],
-    ) -> Balancer<'a> {
-        let scales = Scales::new(view, settings, now, |held| held.regions);
+    fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Balancer<'a> {
+        let scales = Scales::new(cluster, |held| held.regions);
         let mut balancer = Balancer {
-            view,
-            settings,
-            now,
+            cluster,
             tolerance: DIFFERENCE_MAX.max(scales.average() / DIFFERENCE_SHARE),
             scales,
-            additions: Additions::new(view),
-            locations: Locations::new(view, settings),
+            additions: Additions::new(cluster),
+            locations: Locations::new(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
             movable: BTreeMap::new(),
         };
-        balancer.busy.extend(view.operators.regions());
-        for (id, operator) in view.operators.iter() {
+        balancer.busy.extend(cluster.view.operators.regions());
+        for (id, operator) in cluster.view.operators.iter() {
             balancer
                 .scales
-                .foresee_peers(view, *id, operator.remaining());
+                .foresee_peers(cluster.view, *id, operator.remaining());
         }
         balancer.sort_out();
         balancer
@@ -100,9 +87,9 @@ impl<'a> Balancer<'a> {
         if self.scales.pairs(self.tolerance).is_empty() {
             return;
         }
-        let heat = Heat::new(self.view, self.settings, self.now);
+        let heat = Heat::new(self.cluster);
         let fits = |region: &&RegionView| !heat.is_hot(region) && self.fits(region);
-        let regions: Vec<&RegionView> = self.view.regions.values().filter(fits).collect();
+        let regions: Vec<&RegionView> = self.cluster.view.regions.values().filter(fits).collect();
         for led in [false, true] {
             for region in &regions {
                 for peer in region.voters() {
@@ -131,7 +118,7 @@ impl<'a> Balancer<'a> {
     }
 
     fn is_full(&self, store: StoreId) -> bool {
-        self.additions.are_enough(store, self.settings)
+        self.additions.are_enough(store)
     }
 
     /// The region to move: rather one that is not led from the donor, then the smallest id.
@@ -140,7 +127,7 @@ impl<'a> Balancer<'a> {
         let fits = |(region, peer): &&(&RegionView, Peer)| {
             !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
-                && !self.view.is_avoided(region.region.id, to, self.now)
+                && !self.cluster.is_avoided(region.region.id, to)
                 && !self.locations.is_closer(region, *peer, to)
         };
         movable.find(fits).copied()
@@ -148,8 +135,7 @@ impl<'a> Balancer<'a> {
 
     /// Whether the region has exactly what it wants, and nobody is at work on it.
     fn fits(&self, region: &RegionView) -> bool {
-        !self.busy.contains(&region.region.id)
-            && is_settled(self.view, region, self.settings, self.now)
+        !self.busy.contains(&region.region.id) && self.cluster.is_settled(region)
     }
 
     fn decide(&self, region: &RegionView, peer: Peer, most: u32, to: Weighed) -> Decision {
@@ -158,7 +144,7 @@ impl<'a> Balancer<'a> {
                 Why::HasPeer
             } else if self.locations.is_closer(region, peer, store) {
                 Why::Isolation
-            } else if let Some(why) = self.additions.why_enough(store, self.settings) {
+            } else if let Some(why) = self.additions.why_enough(store) {
                 why
             } else {
                 Why::Score(i64::from(regions))
@@ -170,21 +156,18 @@ impl<'a> Balancer<'a> {
             ("regions at the target", u64::from(to.1)),
             ("difference left alone", u64::from(self.tolerance)),
         ];
-        Decision {
-            region: region.region.id,
-            epoch: region.region.epoch,
-            action: Action::ReplaceReplica {
-                old: peer.id,
-                from: peer.store,
-                to: to.0,
-            },
-            reason: Reason {
-                rule: Rule::BalanceRegions,
-                facts: Fact::list(facts),
-                chosen: Some((to.0, i64::from(to.1))),
-                losers,
-                neighbours: Vec::new(),
-            },
-        }
+        let action = Action::ReplaceReplica {
+            old: peer.id,
+            from: peer.store,
+            to: to.0,
+        };
+        Decision::new(
+            region,
+            action,
+            Rule::BalanceRegions,
+            Fact::list(facts),
+            to,
+            losers,
+        )
     }
 }

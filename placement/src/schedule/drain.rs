@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tinykv_replica::StoreId;
 
+use super::cluster::Cluster;
 use super::reason::{Reason, Why};
 use super::{Action, replicas};
 use crate::state::Settings;
@@ -32,6 +33,7 @@ pub fn remaining(
     store: StoreId,
     now: Duration,
 ) -> Remaining {
+    let cluster = Cluster::new(view, settings, now);
     let counts = view.counts().get(&store).copied().unwrap_or_default();
     let leaves = |action: &Action| match action {
         Action::ReplaceReplica { from, .. } | Action::RemovePeer { from, .. } => *from == store,
@@ -49,53 +51,43 @@ pub fn remaining(
         regions: counts.regions,
         leaders: counts.leaders,
         moving: u32::try_from(moving).unwrap_or(u32::MAX),
-        blocked_by: silence(view, settings, store, now)
+        blocked_by: silence(cluster, store)
             .into_iter()
-            .chain(idle.filter_map(|known| block(view, settings, known, now)))
+            .chain(idle.filter_map(|known| block(cluster, known)))
             .take(BLOCKED_MAX)
             .collect(),
     }
 }
 
 /// Whether it is waited for the store itself.
-fn silence(
-    view: &ClusterView,
-    settings: &Settings,
-    store: StoreId,
-    now: Duration,
-) -> Option<String> {
-    let state = view.store_state(store, settings, now);
+fn silence(cluster: Cluster<'_>, store: StoreId) -> Option<String> {
+    let state = cluster.state(store);
     let waits = matches!(state, StoreState::Joined | StoreState::Disconnected);
     waits.then(|| {
         format!(
             "store {store} is {state}: its peers stay until it is heard again, or was silent for \
              {:?}",
-            settings.down_after()
+            cluster.settings.down_after()
         )
     })
 }
 
 /// Why nothing is planned for a region with a peer that should go, if nothing is.
-fn block(
-    view: &ClusterView,
-    settings: &Settings,
-    known: &RegionView,
-    now: Duration,
-) -> Option<String> {
+fn block(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
     let region = known.region.id;
     if known.leader.is_none() {
         return Some(format!("region {region} has no known leader"));
     }
-    if view.is_left_alone(known, settings, now) {
+    if cluster.is_left_alone(known) {
         return Some(format!(
             "region {region} is left alone for a minute after something was asked for by hand"
         ));
     }
     // A leader that is new has not told yet who is caught up.
-    if now.saturating_sub(known.leader_since) < settings.leader_settle() {
+    if cluster.now.saturating_sub(known.leader_since) < cluster.settings.leader_settle() {
         return None;
     }
-    let Reason { facts, losers, .. } = replicas::why_stuck(view, settings, known, now)?;
+    let Reason { facts, losers, .. } = replicas::why_stuck(cluster, known)?;
     let is_full = |why| matches!(why, Why::EnoughAdditions | Why::Slow(_));
     if losers.iter().any(|loser| is_full(loser.why)) {
         return None;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
-use super::reason::{Fact, Loser, Reason, Rule, Why};
-use super::safety::is_healthy;
+use super::cluster::Cluster;
+use super::reason::{Fact, Loser, Rule, Why};
 use super::scales::{Scales, gather};
 use super::{Action, Decision};
 use crate::state::Settings;
@@ -23,25 +23,19 @@ use crate::view::{ClusterView, RegionView};
 const BLOCKED_MAX: usize = 5;
 
 /// Plans transfers; at most `room`, and none for regions that `planned` is about.
-pub(super) fn check(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    let mut stores = view.stores.keys();
-    if !stores.any(|store| must_lead_nothing(view, *store)) {
+pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    let mut stores = cluster.view.stores.keys();
+    if !stores.any(|store| must_lead_nothing(cluster.view, *store)) {
         return Vec::new();
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
-    let mut evictor = Evictor::new(view, settings, now);
-    let mut regions = view.regions.values();
-    let max = settings.transfers_max as usize;
-    gather(view, Rule::EvictLeaders, max, room, || {
+    let mut evictor = Evictor::new(cluster);
+    let mut regions = cluster.view.regions.values();
+    let max = cluster.settings.transfers_max as usize;
+    gather(cluster, Rule::EvictLeaders, max, room, || {
         regions.find_map(|region| {
             let busy = planned.contains(&region.region.id);
-            let free = !busy && !view.operators.contains_key(&region.region.id);
+            let free = !busy && !cluster.view.operators.contains_key(&region.region.id);
             free.then(|| evictor.next(region)).flatten()
         })
     })
@@ -59,7 +53,7 @@ pub fn eviction_blocked(
     store: StoreId,
     now: Duration,
 ) -> Vec<String> {
-    let evictor = Evictor::new(view, settings, now);
+    let evictor = Evictor::new(Cluster::new(view, settings, now));
     let led = view.regions.values().filter(|region| {
         region.leader.is_some_and(|leader| leader.store == store)
             && !view.operators.contains_key(&region.region.id)
@@ -70,49 +64,42 @@ pub fn eviction_blocked(
 }
 
 struct Evictor<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     /// Leaders per store that may lead.
     scales: Scales,
 }
 
 impl<'a> Evictor<'a> {
-    fn new(view: &'a ClusterView, settings: &'a Settings, now: Duration) -> Evictor<'a> {
+    fn new(cluster: Cluster<'a>) -> Evictor<'a> {
         Evictor {
-            view,
-            settings,
-            now,
-            scales: Scales::of_leaders(view, settings, now),
+            cluster,
+            scales: Scales::of_leaders(cluster),
         }
     }
 
     /// A transfer of the region, if it is led from where it should not be and there is a successor.
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
         let from = region.leader?.store;
-        let held = region.is_joint() || self.view.is_left_alone(region, self.settings, self.now);
-        if held || !must_lead_nothing(self.view, from) {
+        let held = region.is_joint() || self.cluster.is_left_alone(region);
+        if held || !must_lead_nothing(self.cluster.view, from) {
             return None;
         }
         let (successor, losers) = self.choose(region);
         let (leaders, to) = successor?;
         self.scales.add(to);
-        Some(Decision {
-            region: region.region.id,
-            epoch: region.region.epoch,
-            action: Action::TransferLeader { from, to },
-            reason: Reason {
-                rule: Rule::EvictLeaders,
-                facts: self.facts(from),
-                chosen: Some((to, i64::from(leaders))),
-                losers,
-                neighbours: Vec::new(),
-            },
-        })
+        let action = Action::TransferLeader { from, to };
+        Some(Decision::new(
+            region,
+            action,
+            Rule::EvictLeaders,
+            self.facts(from),
+            (to, leaders),
+            losers,
+        ))
     }
 
     fn facts(&self, from: StoreId) -> Vec<Fact> {
-        match self.view.evicted.contains(&from) {
+        match self.cluster.view.evicted.contains(&from) {
             true => Fact::list([("from store", from.0)]),
             false => Fact::list([("out of space: store", from.0)]),
         }
@@ -123,10 +110,8 @@ impl<'a> Evictor<'a> {
         let mut losers = self.scales.excluded.clone();
         let mut fit = Vec::new();
         for (store, leaders) in &self.scales.counts {
-            let peer = region.region.peer_on(*store);
-            let follows = |peer| is_healthy(self.view, region, peer, self.settings, self.now);
-            let is_avoided = self.view.is_avoided(region.region.id, *store, self.now);
-            match peer.is_some_and(follows) {
+            let is_avoided = self.cluster.is_avoided(region.region.id, *store);
+            match self.cluster.may_lead(region, *store) {
                 true => fit.push((is_avoided, *leaders, *store)),
                 false => losers.push(Loser {
                     store: *store,
@@ -145,7 +130,7 @@ impl<'a> Evictor<'a> {
 
     fn block(&self, region: &RegionView) -> Option<String> {
         let id = region.region.id;
-        if self.view.is_left_alone(region, self.settings, self.now) {
+        if self.cluster.is_left_alone(region) {
             return Some(format!(
                 "region {id} is left alone for a minute after something was asked for by hand"
             ));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use super::cluster::Cluster;
+use crate::view::RegionView;
 
 /// A region with less load a second than this is never hot: 128 KiB, or 512 keys.
 const LOAD_MIN: u64 = 128 << 10;
@@ -20,16 +20,20 @@ pub(super) struct Heat {
 }
 
 impl Heat {
-    pub(super) fn new(view: &ClusterView, settings: &Settings, now: Duration) -> Heat {
-        let loads = view.regions.values().map(|known| known.flow.at(now).load());
+    pub(super) fn new(cluster: Cluster<'_>) -> Heat {
+        let loads = cluster
+            .view
+            .regions
+            .values()
+            .map(|known| known.flow.at(cluster.now).load());
         let total = loads.fold(0, u64::saturating_add);
-        let average = total / u64::try_from(view.regions.len().max(1)).unwrap_or(u64::MAX);
+        let average = total / u64::try_from(cluster.view.regions.len().max(1)).unwrap_or(u64::MAX);
         Heat {
-            from: match settings.hot_limit {
+            from: match cluster.settings.hot_limit {
                 0 => u64::MAX,
                 _ => LOAD_MIN.max(average.saturating_mul(TIMES_AVERAGE)),
             },
-            now,
+            now: cluster.now,
         }
     }
 

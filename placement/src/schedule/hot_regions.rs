@@ -15,14 +15,13 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::heat::Heat;
 use super::locations::Locations;
-use super::reason::{Fact, Reason, Rule, Why};
-use super::safety::{is_healthy, is_settled};
+use super::reason::{Fact, Rule, Why};
 use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision, Step};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// A store with less load a second than this gives nothing away. KiB.
 const STORE_LOAD_MIN: u32 = 1_024;
@@ -31,35 +30,29 @@ const STORE_LOAD_MIN: u32 = 1_024;
 const GAIN_SHARE: u32 = 10;
 
 /// Plans moves and transfers; at most `room`, and none for regions that `planned` is about.
-pub(super) fn spread(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    let heat = Heat::new(view, settings, now);
-    let hot = view.regions.values().filter(|region| heat.is_hot(region));
-    let hot: Vec<&RegionView> = hot
-        .filter(|region| is_settled(view, region, settings, now))
-        .collect();
+pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    let heat = Heat::new(cluster);
+    let hot = cluster
+        .view
+        .regions
+        .values()
+        .filter(|region| heat.is_hot(region));
+    let hot: Vec<&RegionView> = hot.filter(|region| cluster.is_settled(region)).collect();
     if hot.is_empty() {
         return Vec::new();
     }
     let planned = planned.iter().map(|decision| decision.region);
     let mut spreader = Spreader {
-        view,
-        settings,
-        now,
+        cluster,
         hot,
-        busy: planned.chain(view.operators.regions()).collect(),
-        locations: Locations::new(view, settings),
-        additions: Additions::new(view),
-        peers: weigh(view, settings, now, Kind::Peer),
-        leaders: weigh(view, settings, now, Kind::Leader),
+        busy: planned.chain(cluster.view.operators.regions()).collect(),
+        locations: Locations::new(cluster),
+        additions: Additions::new(cluster),
+        peers: weigh(cluster, Kind::Peer),
+        leaders: weigh(cluster, Kind::Leader),
     };
-    let max = settings.hot_limit as usize;
-    gather(view, Rule::HotRegion, max, room, || {
+    let max = cluster.settings.hot_limit as usize;
+    gather(cluster, Rule::HotRegion, max, room, || {
         spreader
             .next(Kind::Peer)
             .or_else(|| spreader.next(Kind::Leader))
@@ -88,21 +81,22 @@ impl Kind {
 }
 
 /// The load of each store that may give and take, as it will be after what is under way.
-fn weigh(view: &ClusterView, settings: &Settings, now: Duration, kind: Kind) -> Scales {
+fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
     let mut loads: BTreeMap<StoreId, u32> = BTreeMap::new();
     let mut add = |store: StoreId, load: u32| {
         let sum = loads.entry(store).or_default();
         *sum = sum.saturating_add(load);
     };
-    for (id, region) in &view.regions {
-        let operator = view
+    for (id, region) in &cluster.view.regions {
+        let operator = cluster
+            .view
             .operators
             .get(id)
             .filter(|operator| operator.region == *id);
         let steps = operator
             .map(|operator| operator.remaining())
             .unwrap_or_default();
-        let load = kind.load(region, now);
+        let load = kind.load(region, cluster.now);
         match kind {
             Kind::Leader => {
                 let to = steps.iter().find_map(|step| match step {
@@ -131,20 +125,18 @@ fn weigh(view: &ClusterView, settings: &Settings, now: Duration, kind: Kind) -> 
             }
         }
     }
-    let mut scales = Scales::new(view, settings, now, |_| 0);
+    let mut scales = Scales::new(cluster, |_| 0);
     for (store, load) in &mut scales.counts {
         *load = loads.get(store).copied().unwrap_or_default();
     }
     if kind == Kind::Leader {
-        scales.exclude_evicted(view);
+        scales.exclude_evicted(cluster.view);
     }
     scales
 }
 
 struct Spreader<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     /// Hot regions that something can be done to.
     hot: Vec<&'a RegionView>,
     /// Regions that something is being done to.
@@ -168,7 +160,7 @@ impl<'a> Spreader<'a> {
         let choice = pairs.find_map(|(from, to)| self.choose(kind, from, to))?;
         let decision = self.decide(kind, choice);
         let (from, to, region, _) = choice;
-        let load = kind.load(region, self.now);
+        let load = kind.load(region, self.cluster.now);
         let scales = match kind {
             Kind::Peer => &mut self.peers,
             Kind::Leader => &mut self.leaders,
@@ -193,7 +185,7 @@ impl<'a> Spreader<'a> {
     /// Of the regions whose move would be worth it the one that leaves the two most alike.
     fn choose(&self, kind: Kind, from: Weighed, to: Weighed) -> Option<Choice<'a>> {
         let worst = |region: &RegionView| {
-            let load = kind.load(region, self.now);
+            let load = kind.load(region, self.cluster.now);
             let left = from.1.checked_sub(load)?;
             let worst = left.max(to.1.saturating_add(load));
             (worst <= from.1 - from.1 / GAIN_SHARE && worst < from.1).then_some(worst)
@@ -216,14 +208,14 @@ impl<'a> Spreader<'a> {
         let can_go = match kind {
             Kind::Leader => {
                 let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
-                let led = self.now.saturating_sub(region.leader_since);
-                let follows = |peer| is_healthy(self.view, region, peer, self.settings, self.now);
-                leads && led >= self.settings.leader_settle() && there.is_some_and(follows)
+                let led = self.cluster.now.saturating_sub(region.leader_since);
+                let follows = |peer| self.cluster.is_healthy(region, peer);
+                leads && led >= self.cluster.settings.leader_settle() && there.is_some_and(follows)
             }
             Kind::Peer => {
                 there.is_none()
-                    && !self.view.is_avoided(region.region.id, to, self.now)
-                    && !self.additions.are_enough(to, self.settings)
+                    && !self.cluster.is_avoided(region.region.id, to)
+                    && !self.additions.are_enough(to)
                     && !self.locations.is_closer(region, peer, to)
             }
         };
@@ -247,7 +239,7 @@ impl<'a> Spreader<'a> {
             ("KiB/s at the target", u64::from(to.1)),
             (
                 "KiB/s of the region",
-                u64::from(kind.load(region, self.now)),
+                u64::from(kind.load(region, self.cluster.now)),
             ),
         ];
         let action = match kind {
@@ -261,17 +253,13 @@ impl<'a> Spreader<'a> {
                 to: to.0,
             },
         };
-        Decision {
-            region: region.region.id,
-            epoch: region.region.epoch,
+        Decision::new(
+            region,
             action,
-            reason: Reason {
-                rule: Rule::HotRegion,
-                facts: Fact::list(facts),
-                chosen: Some((to.0, i64::from(to.1))),
-                losers,
-                neighbours: Vec::new(),
-            },
-        }
+            Rule::HotRegion,
+            Fact::list(facts),
+            to,
+            losers,
+        )
     }
 }

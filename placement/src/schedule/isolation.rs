@@ -6,45 +6,35 @@
 //! they want, all of it healthy.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
-use super::reason::{Fact, Loser, Reason, Rule, Why};
-use super::safety::is_settled;
+use super::reason::{Fact, Loser, Rule, Why};
 use super::scales::{Additions, Scales, gather};
 use super::{Action, Decision};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// Moves for isolation at once in the whole cluster.
 const MOVES_MAX: usize = 4;
 
 /// Plans moves; at most `room`, and none for regions that `planned` is about.
-pub(super) fn mend(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    let locations = Locations::new(view, settings);
+pub(super) fn mend(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    let locations = Locations::new(cluster);
     if locations.are_all_alike() {
         return Vec::new();
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
     let mut mender = Mender {
-        view,
-        settings,
-        now,
+        cluster,
         locations,
-        scales: Scales::new(view, settings, now, |held| held.regions),
-        additions: Additions::new(view),
+        scales: Scales::new(cluster, |held| held.regions),
+        additions: Additions::new(cluster),
     };
-    let mut regions = view.regions.values();
-    gather(view, Rule::BadIsolation, MOVES_MAX, room, || {
+    let mut regions = cluster.view.regions.values();
+    gather(cluster, Rule::BadIsolation, MOVES_MAX, room, || {
         regions.find_map(|region| {
             let busy = planned.contains(&region.region.id);
             (!busy).then(|| mender.next(region)).flatten()
@@ -53,9 +43,7 @@ pub(super) fn mend(
 }
 
 struct Mender<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     locations: Locations<'a>,
     /// Regions per store that may take one.
     scales: Scales,
@@ -64,7 +52,7 @@ struct Mender<'a> {
 
 impl Mender<'_> {
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
-        if !is_settled(self.view, region, self.settings, self.now) {
+        if !self.cluster.is_settled(region) {
             return None;
         }
         let mut close: Vec<(Closeness, bool, Peer)> = region
@@ -89,22 +77,19 @@ impl Mender<'_> {
             ("closeness there", sum(before)),
             ("closeness at the target", sum(after)),
         ];
-        Some(Decision {
-            region: region.region.id,
-            epoch: region.region.epoch,
-            action: Action::ReplaceReplica {
-                old: peer.id,
-                from: peer.store,
-                to,
-            },
-            reason: Reason {
-                rule: Rule::BadIsolation,
-                facts: Fact::list(facts),
-                chosen: Some((to, i64::from(regions))),
-                losers,
-                neighbours: Vec::new(),
-            },
-        })
+        let action = Action::ReplaceReplica {
+            old: peer.id,
+            from: peer.store,
+            to,
+        };
+        Some(Decision::new(
+            region,
+            action,
+            Rule::BadIsolation,
+            Fact::list(facts),
+            (to, regions),
+            losers,
+        ))
     }
 
     /// The store that is farther from the other replicas than this one, the farthest, with the
@@ -121,11 +106,11 @@ impl Mender<'_> {
             let after = self.closeness(region, peer, *store);
             let why = if region.region.peer_on(*store).is_some() {
                 Why::HasPeer
-            } else if self.view.is_avoided(region.region.id, *store, self.now) {
+            } else if self.cluster.is_avoided(region.region.id, *store) {
                 Why::Avoided
             } else if after >= before {
                 Why::Isolation
-            } else if let Some(why) = self.additions.why_enough(*store, self.settings) {
+            } else if let Some(why) = self.additions.why_enough(*store) {
                 why
             } else {
                 fit.push((after, *regions, *store));

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use tinykv_replica::{Peer, StoreId};
 
-use crate::state::{LEVELS_MAX, Settings};
-use crate::view::{ClusterView, RegionView};
+use super::cluster::Cluster;
+use crate::state::LEVELS_MAX;
+use crate::view::RegionView;
 
 /// How many other replicas share each level with a store, the widest first. Less is better.
 pub(super) type Closeness = [u8; LEVELS_MAX];
@@ -24,16 +25,17 @@ pub(super) struct Locations<'a> {
 }
 
 impl<'a> Locations<'a> {
-    pub(super) fn new(view: &'a ClusterView, settings: &Settings) -> Locations<'a> {
-        let levels = settings.location_labels;
-        let stores = view.stores.iter().map(|(id, known)| {
+    pub(super) fn new(cluster: Cluster<'a>) -> Locations<'a> {
+        let levels = cluster.settings.location_labels;
+        let stores = cluster.view.stores.iter().map(|(id, known)| {
             let mut place = [None; LEVELS_MAX];
             for (named, level) in place.iter_mut().zip(levels.iter()) {
                 *named = known.record.labels.get(level.name()).map(String::as_str);
             }
             (*id, place)
         });
-        let apart = settings
+        let apart = cluster
+            .settings
             .isolation_level
             .and_then(|apart| levels.iter().position(|level| level == apart));
         Locations {

@@ -1,6 +1,6 @@
 //! What operators ask for by hand, checked at once.
 //!
-//! A wish becomes a decision with the rule [`Rule::Manual`] or a refusal whose sentence says what
+//! A request becomes a decision with the rule [`Rule::Manual`] or a refusal whose sentence says what
 //! would be right. While its operator is under way nothing else is planned for the region; after
 //! it has ended the rules leave the region alone for [`HANDS_OFF`], as long as all its voters are
 //! healthy, so that nothing asked for by hand is undone within seconds.
@@ -14,10 +14,10 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
+use super::cluster::Cluster;
 use super::locations::Locations;
 use super::operator::PEERS_MAX;
 use super::reason::{Fact, Reason, Rule};
-use super::safety::{first_damaged, is_healthy, may_remove};
 use super::{Action, Decision};
 use crate::state::Settings;
 use crate::view::{ClusterView, RegionView, StoreState};
@@ -81,22 +81,18 @@ impl Manual {
     }
 }
 
-/// Makes a decision of a wish, or says why not.
+/// Makes a decision of a request, or says why not.
 pub fn decide(
     view: &ClusterView,
     settings: &Settings,
     id: GroupId,
-    wish: &Manual,
+    request: &Manual,
     now: Duration,
 ) -> Result<Decision, ManualRefusal> {
     let region = check_free(view, id)?;
-    let case = Case {
-        view,
-        settings,
-        region,
-        now,
-    };
-    let action = match wish {
+    let cluster = Cluster::new(view, settings, now);
+    let case = Case { cluster, region };
+    let action = match request {
         Manual::Split { keys } => case.split(keys)?,
         Manual::TransferLeader { to } => case.transfer(*to)?,
         Manual::AddPeer { to } => {
@@ -149,10 +145,8 @@ pub fn check_free(view: &ClusterView, id: GroupId) -> Result<&RegionView, Manual
 }
 
 struct Case<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
+    cluster: Cluster<'a>,
     region: &'a RegionView,
-    now: Duration,
 }
 
 impl Case<'_> {
@@ -188,24 +182,25 @@ impl Case<'_> {
                 }
             }
         }
-        self.check_whole()?;
+        self.check_whole(self.region, usize::MAX)?;
         Ok(Action::Split {
             keys: keys.to_vec(),
         })
     }
 
-    /// What a region lacks comes first; the operator of a split would be in the way of that.
-    fn check_whole(&self) -> Result<(), ManualRefusal> {
-        let region = self.region.region.id;
-        let (voters, wanted) = (self.region.voters().count(), self.view.replicas_wanted);
-        if voters < wanted as usize {
+    /// What a region lacks comes first; the operator would be in the way of that. It may have so many
+    /// voters.
+    fn check_whole(&self, known: &RegionView, voters_max: usize) -> Result<(), ManualRefusal> {
+        let region = known.region.id;
+        let (voters, wanted) = (known.voters().count(), self.cluster.view.replicas_wanted);
+        if !(wanted as usize..=voters_max).contains(&voters) {
             return Err(ManualRefusal::Incomplete {
                 region,
                 voters,
                 wanted,
             });
         }
-        match first_damaged(self.view, self.region) {
+        match self.cluster.first_damaged(known) {
             None => Ok(()),
             Some(damaged) => Err(ManualRefusal::Damaged {
                 region,
@@ -227,7 +222,7 @@ impl Case<'_> {
             });
         }
         self.check_up(to)?;
-        if self.view.evicted.contains(&to) {
+        if self.cluster.view.evicted.contains(&to) {
             return Err(ManualRefusal::Evicted { store });
         }
         self.check_space(to)?;
@@ -253,10 +248,10 @@ impl Case<'_> {
             .voters()
             .filter(|voter| voter.id != peer.id)
             .collect();
-        let wanted = self.view.replicas_wanted;
+        let wanted = self.cluster.view.replicas_wanted;
         let enough = peer.role == PeerRole::Learner || staying.len() > wanted as usize / 2;
         let id = peer.id;
-        if !enough || !may_remove(self.view, self.region, id, self.settings, self.now) {
+        if !enough || !self.cluster.may_remove(self.region, id) {
             return Err(ManualRefusal::Needed {
                 region: self.region.region.id,
                 store: from,
@@ -278,7 +273,7 @@ impl Case<'_> {
     }
 
     fn peer_on(&self, store: StoreId) -> Result<Peer, ManualRefusal> {
-        if !self.view.stores.contains_key(&store) {
+        if !self.cluster.view.stores.contains_key(&store) {
             return Err(ManualRefusal::UnknownStore { store });
         }
         let region = &self.region.region;
@@ -293,7 +288,7 @@ impl Case<'_> {
 
     /// Whether a new peer may go to the store when `leaving` leaves.
     fn check_target(&self, store: StoreId, leaving: Option<Peer>) -> Result<(), ManualRefusal> {
-        let Some(known) = self.view.stores.get(&store) else {
+        let Some(known) = self.cluster.view.stores.get(&store) else {
             return Err(ManualRefusal::UnknownStore { store });
         };
         let region = &self.region.region;
@@ -312,8 +307,8 @@ impl Case<'_> {
         self.check_space(store)?;
         let staying = region.peers.iter().copied();
         let staying = staying.filter(|peer| Some(peer.id) != leaving.map(|leaving| leaving.id));
-        let locations = Locations::new(self.view, self.settings);
-        match self.settings.isolation_level {
+        let locations = Locations::new(self.cluster);
+        match self.cluster.settings.isolation_level {
             Some(level) if locations.is_too_close(store, staying) => Err(ManualRefusal::TooClose {
                 region: region.id,
                 store,
@@ -325,14 +320,14 @@ impl Case<'_> {
     }
 
     fn check_up(&self, store: StoreId) -> Result<(), ManualRefusal> {
-        match self.view.store_state(store, self.settings, self.now) {
+        match self.cluster.state(store) {
             StoreState::Up => Ok(()),
             state => Err(ManualRefusal::StoreNotUp { store, state }),
         }
     }
 
     fn check_space(&self, store: StoreId) -> Result<(), ManualRefusal> {
-        let known = self.view.stores.get(&store);
+        let known = self.cluster.view.stores.get(&store);
         match known.is_some_and(|known| known.stats.is_out_of_space) {
             true => Err(ManualRefusal::OutOfSpace { store }),
             false => Ok(()),
@@ -340,7 +335,7 @@ impl Case<'_> {
     }
 
     fn is_healthy(&self, peer: Peer) -> bool {
-        is_healthy(self.view, self.region, peer, self.settings, self.now)
+        self.cluster.is_healthy(self.region, peer)
     }
 
     fn stores(&self) -> Vec<StoreId> {
@@ -350,15 +345,12 @@ impl Case<'_> {
 
     fn reason(&self) -> Reason {
         let facts = [
-            ("wanted", self.view.replicas_wanted as usize),
+            ("wanted", self.cluster.view.replicas_wanted as usize),
             ("voters", self.region.voters().count()),
         ];
-        Reason {
-            rule: Rule::Manual,
-            facts: Fact::list(facts.map(|(name, value)| (name, value as u64))),
-            chosen: None,
-            losers: Vec::new(),
-            neighbours: Vec::new(),
-        }
+        Reason::new(
+            Rule::Manual,
+            Fact::list(facts.map(|(name, value)| (name, value as u64))),
+        )
     }
 }

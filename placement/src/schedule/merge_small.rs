@@ -10,44 +10,36 @@
 //! time for each region, `merge_limit` in all, `merges_per_store_max` on each store.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tinykv_keys::is_bootstrap_edge;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::cluster::Cluster;
 use super::heat::Heat;
 use super::merging::{moves, splits, stays_whole, together};
 use super::reason::{Fact, Neighbour, Reason, Rule, Why};
-use super::safety::is_settled;
 use super::scales::{Additions, gather, why_occupied};
 use super::{Action, Decision};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView, SplitThresholds, StoreState};
+use crate::view::{RegionView, SplitThresholds, StoreState};
 
 /// Plans merges; at most `room`, and none for regions that `planned` is about.
-pub(super) fn check(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    let max = settings.merge_limit as usize;
-    if max == 0 || now.saturating_sub(view.since) < settings.split_merge_interval() {
+pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    let max = cluster.settings.merge_limit as usize;
+    if max == 0
+        || cluster.now.saturating_sub(cluster.view.since) < cluster.settings.split_merge_interval()
+    {
         return Vec::new();
     }
-    let mut merger = Merger::new(view, settings, now, planned);
-    gather(view, Rule::MergeSmall, max, room, || merger.next())
+    let mut merger = Merger::new(cluster, planned);
+    gather(cluster, Rule::MergeSmall, max, room, || merger.next())
 }
 
 /// How much a merge costs: moves of peers, then bytes of the target.
 type Cost = (usize, u64);
 
 struct Merger<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     /// All regions in key order.
     regions: Vec<&'a RegionView>,
     /// How many of them were looked at.
@@ -63,29 +55,22 @@ struct Merger<'a> {
 }
 
 impl<'a> Merger<'a> {
-    fn new(
-        view: &'a ClusterView,
-        settings: &'a Settings,
-        now: Duration,
-        planned: &[Decision],
-    ) -> Merger<'a> {
-        let mut regions: Vec<&RegionView> = view.regions.values().collect();
+    fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Merger<'a> {
+        let mut regions: Vec<&RegionView> = cluster.view.regions.values().collect();
         regions.sort_by(|one, other| one.region.start.cmp(&other.region.start));
         let mut merger = Merger {
-            view,
-            settings,
-            now,
+            cluster,
             regions,
             looked_at: 0,
             busy: planned.iter().map(|decision| decision.region).collect(),
             merges: BTreeMap::new(),
-            additions: Additions::new(view),
-            heat: Heat::new(view, settings, now),
-            splits: splits(view),
+            additions: Additions::new(cluster),
+            heat: Heat::new(cluster),
+            splits: splits(cluster.view),
         };
-        for operator in view.operators.values() {
+        for operator in cluster.view.operators.values() {
             let about = [Some(operator.region), operator.action.target()];
-            if let [Some(source), Some(target)] = about.map(|id| view.regions.get(&id?)) {
+            if let [Some(source), Some(target)] = about.map(|id| cluster.view.regions.get(&id?)) {
                 merger.count(source, target);
             }
         }
@@ -132,11 +117,8 @@ impl<'a> Merger<'a> {
             ("keys together", keys),
         ];
         let reason = Reason {
-            rule: Rule::MergeSmall,
-            facts: Fact::list(facts),
-            chosen: None,
-            losers: Vec::new(),
             neighbours: neighbours.collect(),
+            ..Reason::new(Rule::MergeSmall, Fact::list(facts))
         };
         for (_, to) in self.moves(source, target) {
             self.additions.add(to);
@@ -166,8 +148,8 @@ impl<'a> Merger<'a> {
             return Err(why);
         }
         let (bytes, keys) = together(source, target);
-        let keys_max = 2 * u64::from(self.settings.merge_keys_max);
-        if bytes > self.settings.merged_size_max() || keys > keys_max {
+        let keys_max = 2 * u64::from(self.cluster.settings.merge_keys_max);
+        if bytes > self.cluster.settings.merged_size_max() || keys > keys_max {
             return Err(Why::TooLarge);
         }
         if self.would_be_split(source, target, bytes) {
@@ -182,7 +164,7 @@ impl<'a> Merger<'a> {
         }
         let moves = self.moves(source, target);
         for (_, to) in &moves {
-            if let Some(why) = self.additions.why_enough(*to, self.settings) {
+            if let Some(why) = self.additions.why_enough(*to) {
                 return Err(why);
             }
         }
@@ -191,7 +173,7 @@ impl<'a> Merger<'a> {
 
     /// Whether stores would split what the two become.
     fn would_be_split(&self, source: &RegionView, target: &RegionView, bytes: u64) -> bool {
-        let flows = [source, target].map(|known| known.flow.at(self.now));
+        let flows = [source, target].map(|known| known.flow.at(self.cluster.now));
         let amounts = flows.iter().flat_map(|flow| [flow.read, flow.written]);
         let (flow, keys) = amounts.fold((0_u64, 0_u64), |(flow, keys), amount| {
             let flow = flow.saturating_add(amount.bytes);
@@ -206,12 +188,21 @@ impl<'a> Merger<'a> {
     /// Why the region takes part in no merge now, whatever its neighbours are.
     fn unfit(&self, known: &RegionView) -> Option<Why> {
         let id = known.region.id;
-        let settings = self.settings;
-        let since_cut = known.cut_at.map(|at| self.now.saturating_sub(at));
+        let settings = self.cluster.settings;
+        let since_cut = known.cut_at.map(|at| self.cluster.now.saturating_sub(at));
         let takes_peers = |store: StoreId| {
-            let stats = self.view.stores.get(&store).map(|known| &known.stats);
+            let stats = self
+                .cluster
+                .view
+                .stores
+                .get(&store)
+                .map(|known| &known.stats);
             stats.is_some_and(|stats| why_occupied(stats).is_none())
-                && self.view.store_state(store, settings, self.now) == StoreState::Up
+                && self
+                    .cluster
+                    .view
+                    .store_state(store, settings, self.cluster.now)
+                    == StoreState::Up
         };
         if known.stats.size_bytes > settings.merge_size_max()
             || known.stats.keys > u64::from(settings.merge_keys_max)
@@ -221,9 +212,9 @@ impl<'a> Merger<'a> {
             Some(Why::CutLately)
         } else if self.heat.is_hot(known) {
             Some(Why::Hot)
-        } else if self.busy.contains(&id) || self.view.scattering.contains_key(&id) {
+        } else if self.busy.contains(&id) || self.cluster.view.scattering.contains_key(&id) {
             Some(Why::Busy)
-        } else if !is_settled(self.view, known, settings, self.now) {
+        } else if !self.cluster.is_settled(known) {
             Some(Why::NotSettled)
         } else if !known
             .region
@@ -242,7 +233,7 @@ impl<'a> Merger<'a> {
         source: &RegionView,
         target: &RegionView,
     ) -> Vec<(tinykv_replica::Peer, StoreId)> {
-        moves(self.view, self.settings, &source.region, &target.region)
+        moves(self.cluster, &source.region, &target.region)
     }
 
     /// The stores that take part.
@@ -259,7 +250,7 @@ impl<'a> Merger<'a> {
 
     fn is_full(&self, store: StoreId) -> bool {
         let merges = self.merges.get(&store).copied().unwrap_or_default();
-        merges >= self.settings.merges_per_store_max
+        merges >= self.cluster.settings.merges_per_store_max
     }
 }
 

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 
+use super::cluster::Cluster;
 use super::locations::Locations;
 use super::order::{Cause, Change};
-use super::safety::{all_healthy, first_damaged};
-use crate::state::{Settings, StoreLife};
+use crate::state::StoreLife;
 use crate::view::{ClusterView, RegionView, SplitThresholds};
 
 /// The two regions, as they were when the operator began.
@@ -56,12 +56,12 @@ impl Merge {
     }
 
     /// Why it has no sense any more, if that is so; `source` is there.
-    pub(super) fn obstacle(&self, view: &ClusterView, source: &RegionView) -> Option<Cause> {
-        let Some(target) = view.regions.get(&self.target) else {
+    pub(super) fn obstacle(&self, cluster: Cluster<'_>, source: &RegionView) -> Option<Cause> {
+        let Some(target) = cluster.view.regions.get(&self.target) else {
             let target = self.target;
             return Some(Cause::TargetGone { target });
         };
-        let damaged = [source, target].map(|known| first_damaged(view, known));
+        let damaged = [source, target].map(|known| cluster.first_damaged(known));
         if let Some(peer) = damaged.into_iter().flatten().next() {
             return Some(Cause::PeerDamaged { peer: peer.id });
         }
@@ -83,14 +83,8 @@ impl Merge {
     }
 
     /// What to tell the source's leader; nothing while somebody is not well, or once it is frozen.
-    pub(super) fn change(
-        &self,
-        view: &ClusterView,
-        source: &RegionView,
-        settings: &Settings,
-        now: std::time::Duration,
-    ) -> Option<Change> {
-        let target = view.regions.get(&self.target)?;
+    pub(super) fn change(&self, cluster: Cluster<'_>, source: &RegionView) -> Option<Change> {
+        let target = cluster.view.regions.get(&self.target)?;
         let all_vote = |known: &RegionView| {
             let mut peers = known.region.peers.iter();
             peers.all(|peer| peer.role == PeerRole::Voter)
@@ -98,7 +92,7 @@ impl Merge {
         let both = [source, target];
         let ready = both
             .iter()
-            .all(|known| all_vote(known) && all_healthy(view, known, settings, now));
+            .all(|known| all_vote(known) && cluster.all_healthy(known));
         let is_frozen = source.region.epoch.version > self.version;
         (ready && !is_frozen).then(|| Change::Merge(target.region.clone()))
     }
@@ -107,12 +101,11 @@ impl Merge {
 /// Which peers of the source have to go to which stores, so that it is where the target is. They
 /// are paired so that replicas stay as far apart on the way as they can.
 pub(super) fn moves(
-    view: &ClusterView,
-    settings: &Settings,
+    cluster: Cluster<'_>,
     source: &Region,
     target: &Region,
 ) -> Vec<(Peer, StoreId)> {
-    let locations = Locations::new(view, settings);
+    let locations = Locations::new(cluster);
     let mut staying = source.peers.clone();
     let mut leaving = source.peers.clone();
     leaving.retain(|peer| target.peer_on(peer.store).is_none());

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::merging::{self, Merge};
 use super::order::{Cause, Ending, Order, Progress};
 use super::reason::{Reason, Rule};
@@ -94,6 +95,7 @@ impl Operator {
         settings: &Settings,
         now: Duration,
     ) -> Option<Operator> {
+        let cluster = Cluster::new(view, settings, now);
         let region = view.regions.get(&decision.region)?;
         if region.region.epoch != decision.epoch {
             return None;
@@ -101,7 +103,7 @@ impl Operator {
         Some(Operator {
             id: ids.operator,
             region: decision.region,
-            steps: steps(&decision.action, ids.peer, view, region, settings)?,
+            steps: steps(&decision.action, ids.peer, cluster, region)?,
             action: decision.action,
             reason: decision.reason,
             position: 0,
@@ -125,12 +127,13 @@ impl Operator {
 
     /// Looks at the region, passes over the steps that are done, and says what comes next.
     pub fn advance(&mut self, view: &ClusterView, settings: &Settings, now: Duration) -> Progress {
+        let cluster = Cluster::new(view, settings, now);
         self.advanced_at = now;
         let Some(region) = view.regions.get(&self.region) else {
             return self.without_region(view, now);
         };
         if let Some(Step::Merge(merge)) = self.steps.last()
-            && let Some(cause) = merge.obstacle(view, region)
+            && let Some(cause) = merge.obstacle(cluster, region)
         {
             return Progress::Ended(Ending::Cancelled(cause));
         }
@@ -139,10 +142,10 @@ impl Operator {
                 if now.saturating_sub(self.step_began_at) > step.time_max(region) {
                     return Progress::Ended(Ending::Timeout);
                 }
-                if let Some(cause) = self.is_in_vain(step, view, region, settings, now) {
+                if let Some(cause) = self.is_in_vain(step, cluster, region) {
                     return Progress::Ended(Ending::Cancelled(cause));
                 }
-                return step.order(view, region, settings, now);
+                return step.order(cluster, region);
             }
             self.position += 1;
             self.step_began_at = now;
@@ -153,23 +156,20 @@ impl Operator {
     /// Why a learner that is awaited will not catch up: its store leaves, or cannot be reached. What a
     /// rule wants is given up only if another store could take the peer, and what was asked by hand
     /// not for the second.
-    fn is_in_vain(
-        &self,
-        step: &Step,
-        view: &ClusterView,
-        region: &RegionView,
-        settings: &Settings,
-        now: Duration,
-    ) -> Option<Cause> {
+    fn is_in_vain(&self, step: &Step, cluster: Cluster<'_>, region: &RegionView) -> Option<Cause> {
         let store = step.newcomer()?;
-        let life = view.stores.get(&store).map(|known| known.record.life);
+        let life = cluster
+            .view
+            .stores
+            .get(&store)
+            .map(|known| known.record.life);
         if life != Some(StoreLife::Serving) {
             return Some(Cause::StoreLeaves { store });
         }
         let from = region.leader?.store;
         let is_stuck = self.reason.rule != Rule::Manual
-            && view.reach.is_cut(from, store, now)
-            && replicas::has_alternative(view, settings, region, store, now);
+            && cluster.view.reach.is_cut(from, store, cluster.now)
+            && replicas::has_alternative(cluster, region, store);
         is_stuck.then_some(Cause::StoreUnreachable { store, from })
     }
 
@@ -248,9 +248,8 @@ impl Ended {
 fn steps(
     action: &Action,
     new_peer: PeerId,
-    view: &ClusterView,
+    cluster: Cluster<'_>,
     region: &RegionView,
-    settings: &Settings,
 ) -> Option<Vec<Step>> {
     let transfer = |to| {
         let peer = region.region.peer_on(to)?.id;
@@ -260,7 +259,7 @@ fn steps(
         Action::AddReplica { to } => add(Peer::voter(new_peer, *to)),
         Action::ReplaceReplica { old, from, to } => {
             let old = Peer::voter(*old, *from);
-            replace(old, Peer::voter(new_peer, *to), region, settings)
+            replace(old, Peer::voter(new_peer, *to), region, cluster.settings)
         }
         Action::PromoteLearner { peer, store } => vec![Step::Promote {
             peer: *peer,
@@ -287,13 +286,13 @@ fn steps(
             keys: keys.clone(),
         }],
         Action::Merge { target } => {
-            let (source, target) = (&region.region, &view.regions.get(target)?.region);
-            let moves = merging::moves(view, settings, source, target);
+            let (source, target) = (&region.region, &cluster.view.regions.get(target)?.region);
+            let moves = merging::moves(cluster, source, target);
             let ids = (new_peer.0..).map(PeerId);
             let moves = moves.into_iter().zip(ids);
             let steps = moves.flat_map(|((old, to), id)| {
                 let new = Peer::voter(id, to);
-                replace(old, new, region, settings)
+                replace(old, new, region, cluster.settings)
             });
             let merge = Step::Merge(Merge::new(source, target));
             steps.chain([merge]).collect()

@@ -99,6 +99,19 @@ pub struct Reason {
     pub neighbours: Vec<Neighbour>,
 }
 
+impl Reason {
+    /// Of a rule that has not chosen among stores yet.
+    pub(super) fn new(rule: Rule, facts: Vec<Fact>) -> Reason {
+        Reason {
+            rule,
+            facts,
+            chosen: None,
+            losers: Vec::new(),
+            neighbours: Vec::new(),
+        }
+    }
+}
+
 /// A region that another one might have been merged into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Neighbour {

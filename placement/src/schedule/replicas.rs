@@ -10,39 +10,33 @@
 //! is built elsewhere, or, if every other store has a peer already, it is removed first, and the
 //! store gets a new peer under a new id.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
 use super::reason::{Fact, Loser, Reason, Rule, Why};
-use super::safety::{is_damaged, is_healthy, may_remove};
-use super::scales::{enough, why_occupied};
+use super::scales::{Additions, why_occupied};
 use super::step::Step;
 use super::{Action, Decision};
-use crate::state::{Settings, StoreLife};
+use crate::state::StoreLife;
 use crate::view::{ClusterView, Counts, RegionView, StoreState};
 
 /// Checks every region; at most `room` decisions.
-pub(super) fn check(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    room: usize,
-) -> Vec<Decision> {
-    let mut checker = Checker::new(view, settings, now);
+pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
+    let mut checker = Checker::new(cluster);
     let mut decisions = Vec::new();
-    for region in view.regions.values() {
+    for region in cluster.view.regions.values() {
         if decisions.len() == room {
             break;
         }
-        let busy = view.operators.contains_key(&region.region.id);
+        let busy = cluster.view.operators.contains_key(&region.region.id);
         if busy || region.leader.is_none() || region.is_joint() {
             continue;
         }
-        if view.is_left_alone(region, settings, now) {
+        if cluster.is_left_alone(region) {
             continue;
         }
         if let Some((action, reason)) = checker.check(region) {
@@ -60,18 +54,13 @@ pub(super) fn check(
 
 /// What is known of a region that nothing can be planned for, and, if it only lacks a store to go
 /// to, the stores that cannot take a peer of it.
-pub(super) fn why_stuck(
-    view: &ClusterView,
-    settings: &Settings,
-    region: &RegionView,
-    now: Duration,
-) -> Option<Reason> {
-    let checker = Checker::new(view, settings, now);
+pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Reason> {
+    let checker = Checker::new(cluster);
     if region.is_joint() || checker.check(region).is_some() {
         return None;
     }
     let mut reason = checker.reason(region, Rule::OfflineReplica);
-    if region.voters().count() != view.replicas_wanted as usize {
+    if region.voters().count() != cluster.view.replicas_wanted as usize {
         return Some(reason);
     }
     let leaving = checker.leaving(region);
@@ -80,51 +69,22 @@ pub(super) fn why_stuck(
 }
 
 /// Whether a new peer of the region could go to another store than the one of `learner`.
-pub(super) fn has_alternative(
-    view: &ClusterView,
-    settings: &Settings,
-    region: &RegionView,
-    learner: StoreId,
-    now: Duration,
-) -> bool {
-    let checker = Checker::new(view, settings, now);
+pub(super) fn has_alternative(cluster: Cluster<'_>, region: &RegionView, learner: StoreId) -> bool {
+    let checker = Checker::new(cluster);
     checker.has_alternative(region, learner)
 }
 
-/// What a store has and what is on its way to it.
-#[derive(Clone, Copy, Debug, Default)]
-struct Load {
-    counts: Counts,
-    additions: u32,
-}
-
-/// Counts of now, and of what running operators will make of them.
-fn load(view: &ClusterView) -> BTreeMap<StoreId, Load> {
-    let mut load: BTreeMap<StoreId, Load> = view
-        .counts()
-        .into_iter()
-        .map(|(store, counts)| {
-            (
-                store,
-                Load {
-                    counts,
-                    additions: 0,
-                },
-            )
-        })
-        .collect();
+/// What each store holds, peers included that are on their way to it.
+fn load(view: &ClusterView) -> BTreeMap<StoreId, Counts> {
+    let mut load = view.counts();
     for (id, operator) in view.operators.iter() {
         for step in operator.remaining() {
             let Step::AddLearner { peer, store } = step else {
                 continue;
             };
-            let entry = load.entry(*store).or_default();
-            entry.additions += 1;
-            let there = view
-                .regions
-                .get(id)
-                .is_some_and(|region| region.region.peer(*peer).is_some());
-            entry.counts.regions += u32::from(!there);
+            let region = view.regions.get(id).map(|known| &known.region);
+            let there = region.is_some_and(|region| region.peer(*peer).is_some());
+            load.entry(*store).or_default().regions += u32::from(!there);
         }
     }
     load
@@ -135,52 +95,48 @@ fn load(view: &ClusterView) -> BTreeMap<StoreId, Load> {
 type Usefulness = (bool, bool, Reverse<Closeness>, bool, i64);
 
 struct Checker<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
-    load: BTreeMap<StoreId, Load>,
+    cluster: Cluster<'a>,
+    load: BTreeMap<StoreId, Counts>,
+    additions: Additions<'a>,
     locations: Locations<'a>,
     /// Stores that most others cannot reach.
     out_of_reach: BTreeSet<StoreId>,
 }
 
 impl<'a> Checker<'a> {
-    fn new(view: &'a ClusterView, settings: &'a Settings, now: Duration) -> Checker<'a> {
+    fn new(cluster: Cluster<'a>) -> Checker<'a> {
         Checker {
-            view,
-            settings,
-            now,
-            load: load(view),
-            locations: Locations::new(view, settings),
-            out_of_reach: view.reach.out_of_reach(view.regions.values(), now),
+            cluster,
+            load: load(cluster.view),
+            additions: Additions::new(cluster),
+            locations: Locations::new(cluster),
+            out_of_reach: cluster
+                .view
+                .reach
+                .out_of_reach(cluster.view.regions.values(), cluster.now),
         }
     }
 
     fn check(&self, region: &RegionView) -> Option<(Action, Reason)> {
-        let wanted = self.view.replicas_wanted as usize;
+        let wanted = self.cluster.view.replicas_wanted as usize;
         let voters = region.voters().count();
-        self.check_learners(region, voters < wanted)
-            .or_else(|| {
-                let missing = voters < wanted && region.learners().next().is_none();
-                missing
-                    .then(|| self.add(region, Rule::MissingReplica))
-                    .flatten()
-            })
-            .or_else(|| {
-                (voters > wanted)
-                    .then(|| self.remove_extra(region))
-                    .flatten()
-            })
-            .or_else(|| (voters == wanted).then(|| self.replace(region)).flatten())
+        if let Some(decided) = self.check_learners(region, voters < wanted) {
+            return Some(decided);
+        }
+        match voters.cmp(&wanted) {
+            Ordering::Less => self.add(region, Rule::MissingReplica),
+            Ordering::Equal => self.replace(region),
+            Ordering::Greater => self.remove_extra(region),
+        }
     }
 
     fn check_learners(&self, region: &RegionView, voter_missing: bool) -> Option<(Action, Reason)> {
         let learner = region.learners().next()?;
-        let damaged = is_damaged(self.view, region, learner);
+        let damaged = self.cluster.is_damaged(region, learner);
         // Whether a leaving store is silent, too, does not matter: no operator waits for it.
-        let store = self.view.stores.get(&learner.store);
+        let store = self.cluster.view.stores.get(&learner.store);
         let stays = store.is_some_and(|store| store.record.life == StoreLife::Serving);
-        let leaves = !stays || self.state(learner.store) == StoreState::Down;
+        let leaves = !stays || self.cluster.state(learner.store) == StoreState::Down;
         let is_cut = self.is_out_of_reach(region, learner.store);
         let lost = leaves || (is_cut && self.has_alternative(region, learner.store));
         if voter_missing && !lost && !damaged {
@@ -215,15 +171,15 @@ impl<'a> Checker<'a> {
         let mut reason = self.reason(region, Rule::ExtraReplica);
         let mut ranked: Vec<(Usefulness, Peer)> = Vec::new();
         for peer in region.voters() {
-            if !may_remove(self.view, region, peer.id, self.settings, self.now) {
+            if !self.cluster.may_remove(region, peer.id) {
                 reason.losers.push(Loser {
                     store: peer.store,
                     why: Why::Needed,
                 });
                 continue;
             }
-            let healthy = is_healthy(self.view, region, peer, self.settings, self.now);
-            let staying = self.state(peer.store) != StoreState::Offline;
+            let healthy = self.cluster.is_healthy(region, peer);
+            let staying = self.cluster.state(peer.store) != StoreState::Offline;
             let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
             let close = Reverse(self.closeness(region, Some(peer), peer.store));
             let fewest = -self.regions_on(peer.store);
@@ -260,12 +216,12 @@ impl<'a> Checker<'a> {
     }
 
     fn why_leave(&self, region: &RegionView, peer: Peer) -> Option<Rule> {
-        match self.state(peer.store) {
+        match self.cluster.state(peer.store) {
             StoreState::Down | StoreState::Unknown | StoreState::Tombstone => {
                 Some(Rule::DownReplica)
             }
             StoreState::Offline => Some(Rule::OfflineReplica),
-            _ if is_damaged(self.view, region, peer) => Some(Rule::DamagedReplica),
+            _ if self.cluster.is_damaged(region, peer) => Some(Rule::DamagedReplica),
             // Its store is well, but the region's leader has not heard of it for as long.
             _ if self.is_missed(region, peer) => Some(Rule::DownReplica),
             StoreState::Joined | StoreState::Up | StoreState::Disconnected => None,
@@ -274,19 +230,24 @@ impl<'a> Checker<'a> {
 
     fn is_missed(&self, region: &RegionView, peer: Peer) -> bool {
         let silence = region.down.get(&peer.id);
-        silence.is_some_and(|silence| *silence > self.settings.down_after())
+        silence.is_some_and(|silence| *silence > self.cluster.settings.down_after())
     }
 
     /// Whether most others, or the leader of the region, cannot reach the store.
     fn is_out_of_reach(&self, region: &RegionView, store: StoreId) -> bool {
         let from = region.leader.map(|leader| leader.store);
-        let is_cut = |from| self.view.reach.is_cut(from, store, self.now);
+        let is_cut = |from| {
+            self.cluster
+                .view
+                .reach
+                .is_cut(from, store, self.cluster.now)
+        };
         self.out_of_reach.contains(&store) || from.is_some_and(is_cut)
     }
 
     fn has_alternative(&self, region: &RegionView, learner: StoreId) -> bool {
         let leaving = region.region.peer_on(learner);
-        let mut stores = self.view.stores.keys();
+        let mut stores = self.cluster.view.stores.keys();
         stores.any(|store| self.reject(region, leaving, *store).is_none())
     }
 
@@ -299,16 +260,16 @@ impl<'a> Checker<'a> {
     /// A damaged voter goes first, and its store gets another one afterwards: only where no other
     /// store could take a peer, and most of the voters wanted stay and are healthy.
     fn make_room(&self, region: &RegionView, peer: Peer) -> Option<Action> {
-        let mut stores = self.view.stores.keys();
+        let mut stores = self.cluster.view.stores.keys();
         let elsewhere = stores.any(|store| {
-            self.state(*store) == StoreState::Up
+            self.cluster.state(*store) == StoreState::Up
                 && region.region.peer_on(*store).is_none()
                 && !self.is_too_close(region, Some(peer), *store)
         });
-        let staying = region.voters().filter(|other| {
-            other.id != peer.id && is_healthy(self.view, region, *other, self.settings, self.now)
-        });
-        let enough = staying.count() > self.view.replicas_wanted as usize / 2;
+        let staying = region
+            .voters()
+            .filter(|other| other.id != peer.id && self.cluster.is_healthy(region, *other));
+        let enough = staying.count() > self.cluster.view.replicas_wanted as usize / 2;
         if elsewhere || !enough {
             return None;
         }
@@ -318,10 +279,9 @@ impl<'a> Checker<'a> {
     fn removal(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
         let leader_to = if leads {
-            let successor = region.voters().find(|other| {
-                other.id != peer.id
-                    && is_healthy(self.view, region, *other, self.settings, self.now)
-            })?;
+            let successor = region
+                .voters()
+                .find(|other| other.id != peer.id && self.cluster.is_healthy(region, *other))?;
             Some(successor.store)
         } else {
             None
@@ -343,12 +303,12 @@ impl<'a> Checker<'a> {
     ) -> Option<StoreId> {
         let mut best: Option<(bool, Closeness, i64, StoreId)> = None;
         let mut candidates = Vec::new();
-        for store in self.view.stores.keys() {
+        for store in self.cluster.view.stores.keys() {
             match self.reject(region, leaving, *store) {
                 Some(why) => reason.losers.push(Loser { store: *store, why }),
                 None => {
                     let close = self.closeness(region, leaving, *store);
-                    let avoided = self.view.is_avoided(region.region.id, *store, self.now);
+                    let avoided = self.cluster.is_avoided(region.region.id, *store);
                     let candidate = (avoided, close, self.regions_on(*store), *store);
                     candidates.push(candidate);
                     if best.is_none_or(|best| candidate < best) {
@@ -383,17 +343,16 @@ impl<'a> Checker<'a> {
     }
 
     fn reject(&self, region: &RegionView, leaving: Option<Peer>, store: StoreId) -> Option<Why> {
-        let known = self.view.stores.get(&store)?;
-        let additions = self.load.get(&store).map_or(0, |load| load.additions);
+        let known = self.cluster.view.stores.get(&store)?;
         if region.region.peer_on(store).is_some() {
             Some(Why::HasPeer)
-        } else if self.state(store) != StoreState::Up {
+        } else if self.cluster.state(store) != StoreState::Up {
             Some(Why::NotUp)
         } else if self.is_out_of_reach(region, store) {
             Some(Why::Unreachable)
         } else if let Some(why) = why_occupied(&known.stats) {
             Some(why)
-        } else if let Some(why) = enough(self.view, store, additions, self.settings) {
+        } else if let Some(why) = self.additions.why_enough(store) {
             Some(why)
         } else if self.is_too_close(region, leaving, store) {
             Some(Why::Isolation)
@@ -405,40 +364,31 @@ impl<'a> Checker<'a> {
     /// Counts a decision of this plan, so that the next ones see its effect.
     fn note(&mut self, action: &Action) {
         if let Action::AddReplica { to } | Action::ReplaceReplica { to, .. } = action {
-            let load = self.load.entry(*to).or_default();
-            load.additions += 1;
-            load.counts.regions += 1;
+            self.additions.add(*to);
+            self.load.entry(*to).or_default().regions += 1;
         }
     }
 
     fn reason(&self, region: &RegionView, rule: Rule) -> Reason {
         let healthy = region
             .voters()
-            .filter(|peer| is_healthy(self.view, region, *peer, self.settings, self.now))
+            .filter(|peer| self.cluster.is_healthy(region, *peer))
             .count();
         let facts = [
-            ("wanted", self.view.replicas_wanted as usize),
+            ("wanted", self.cluster.view.replicas_wanted as usize),
             ("voters", region.voters().count()),
             ("learners", region.learners().count()),
             ("healthy", healthy),
         ];
-        Reason {
+        Reason::new(
             rule,
-            facts: Fact::list(facts.map(|(name, value)| (name, value as u64))),
-            chosen: None,
-            losers: Vec::new(),
-            neighbours: Vec::new(),
-        }
-    }
-
-    fn state(&self, store: StoreId) -> StoreState {
-        self.view.store_state(store, self.settings, self.now)
+            Fact::list(facts.map(|(name, value)| (name, value as u64))),
+        )
     }
 
     fn regions_on(&self, store: StoreId) -> i64 {
-        self.load
-            .get(&store)
-            .map_or(0, |load| i64::from(load.counts.regions))
+        let held = self.load.get(&store);
+        held.map_or(0, |held| i64::from(held.regions))
     }
 }
 

@@ -12,10 +12,11 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::Decision;
+use super::cluster::Cluster;
 use super::operator::Operator;
 use super::reason::{Loser, Rule, Why};
 use super::step::Step;
-use crate::state::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
+use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
 use crate::view::{ClusterView, Counts, StoreState, StoreStats};
 
 /// A store silent for longer than this, two heartbeats and a little, neither gives nor takes: who
@@ -25,13 +26,13 @@ const SILENCE_MAX: Duration = Duration::from_millis(2 * STORE_HEARTBEAT_INTERVAL
 /// Decisions of `next` until it has none, at most `room`, and with those of the rule that are
 /// under way at most `max`.
 pub(super) fn gather(
-    view: &ClusterView,
+    cluster: Cluster<'_>,
     rule: Rule,
     max: usize,
     room: usize,
     next: impl FnMut() -> Option<Decision>,
 ) -> Vec<Decision> {
-    let operators = view.operators.values();
+    let operators = cluster.view.operators.values();
     let running = operators
         .filter(|operator| operator.reason.rule == rule)
         .count();
@@ -41,16 +42,21 @@ pub(super) fn gather(
 
 /// Peers that are being added to each store, and how many may be.
 pub(super) struct Additions<'a> {
-    view: &'a ClusterView,
+    cluster: Cluster<'a>,
     counts: BTreeMap<StoreId, u32>,
 }
 
 impl<'a> Additions<'a> {
     /// By what running operators have not done yet.
-    pub(super) fn new(view: &'a ClusterView) -> Additions<'a> {
+    pub(super) fn new(cluster: Cluster<'a>) -> Additions<'a> {
         let counts = BTreeMap::new();
-        let mut additions = Additions { view, counts };
-        for step in view.operators.values().flat_map(Operator::remaining) {
+        let mut additions = Additions { cluster, counts };
+        for step in cluster
+            .view
+            .operators
+            .values()
+            .flat_map(Operator::remaining)
+        {
             if let Step::AddLearner { store, .. } = step {
                 additions.add(*store);
             }
@@ -64,30 +70,20 @@ impl<'a> Additions<'a> {
     }
 
     /// Whether the store gets no more at once.
-    pub(super) fn are_enough(&self, store: StoreId, settings: &Settings) -> bool {
-        self.why_enough(store, settings).is_some()
+    pub(super) fn are_enough(&self, store: StoreId) -> bool {
+        self.why_enough(store).is_some()
     }
 
-    /// And why.
-    pub(super) fn why_enough(&self, store: StoreId, settings: &Settings) -> Option<Why> {
+    /// Why a store that gets so many peers gets no more at once, if that is so.
+    pub(super) fn why_enough(&self, store: StoreId) -> Option<Why> {
         let additions = self.counts.get(&store).copied().unwrap_or_default();
-        enough(self.view, store, additions, settings)
+        let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
+        let is_full = additions >= known.allowance.additions_max(settings);
+        is_full.then(|| match known.allowance.is_reduced(settings) {
+            true => Why::Slow(known.stats.slow_score),
+            false => Why::EnoughAdditions,
+        })
     }
-}
-
-/// Why a store that gets so many peers gets no more at once, if that is so.
-pub(super) fn enough(
-    view: &ClusterView,
-    store: StoreId,
-    additions: u32,
-    settings: &Settings,
-) -> Option<Why> {
-    let known = view.stores.get(&store)?;
-    let is_full = additions >= known.allowance.additions_max(settings);
-    is_full.then(|| match known.allowance.is_reduced(settings) {
-        true => Why::Slow(known.stats.slow_score),
-        false => Why::EnoughAdditions,
-    })
 }
 
 /// Why a store takes nothing new, by what it says of itself.
@@ -114,20 +110,13 @@ pub(super) struct Scales {
 
 impl Scales {
     /// Weighs all stores; `count` is what is made even.
-    pub(super) fn new(
-        view: &ClusterView,
-        settings: &Settings,
-        now: Duration,
-        count: impl Fn(&Counts) -> u32,
-    ) -> Scales {
-        Scales::of(view, settings, now, &view.counts(), count)
+    pub(super) fn new(cluster: Cluster<'_>, count: impl Fn(&Counts) -> u32) -> Scales {
+        Scales::of(cluster, &cluster.view.counts(), count)
     }
 
     /// Weighs what is `held` on each store.
     pub(super) fn of(
-        view: &ClusterView,
-        settings: &Settings,
-        now: Duration,
+        cluster: Cluster<'_>,
         held: &BTreeMap<StoreId, Counts>,
         count: impl Fn(&Counts) -> u32,
     ) -> Scales {
@@ -135,16 +124,19 @@ impl Scales {
             counts: BTreeMap::new(),
             excluded: Vec::new(),
         };
-        let out_of_reach = view.reach.out_of_reach(view.regions.values(), now);
-        for (store, known) in &view.stores {
-            let silent = known.silence(now) > SILENCE_MAX;
-            let why = if silent || view.store_state(*store, settings, now) != StoreState::Up {
+        let out_of_reach = cluster
+            .view
+            .reach
+            .out_of_reach(cluster.view.regions.values(), cluster.now);
+        for (store, known) in &cluster.view.stores {
+            let silent = known.silence(cluster.now) > SILENCE_MAX;
+            let why = if silent || cluster.state(*store) != StoreState::Up {
                 Some(Why::NotUp)
             } else if out_of_reach.contains(store) {
                 Some(Why::Unreachable)
             } else if let Some(why) = why_occupied(&known.stats) {
                 Some(why)
-            } else if !known.is_steady(settings, now) {
+            } else if !known.is_steady(cluster.settings, cluster.now) {
                 Some(Why::NotSteady)
             } else {
                 None
@@ -163,11 +155,11 @@ impl Scales {
 
     /// Leaders per store, as they will be after the transfers under way. A store that is to lead
     /// nothing is left out.
-    pub(super) fn of_leaders(view: &ClusterView, settings: &Settings, now: Duration) -> Scales {
-        let mut scales = Scales::new(view, settings, now, |held| held.leaders);
-        scales.exclude_evicted(view);
-        for (region, operator) in view.operators.iter() {
-            scales.foresee_leaders(view, *region, operator.remaining());
+    pub(super) fn of_leaders(cluster: Cluster<'_>) -> Scales {
+        let mut scales = Scales::new(cluster, |held| held.leaders);
+        scales.exclude_evicted(cluster.view);
+        for (region, operator) in cluster.view.operators.iter() {
+            scales.foresee_leaders(cluster.view, *region, operator.remaining());
         }
         scales
     }

@@ -8,20 +8,18 @@
 //! whatever else is going on.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::cluster::Cluster;
 use super::locations::Locations;
-use super::reason::{Fact, Loser, Reason, Rule, Why};
-use super::safety::{is_healthy, is_settled};
+use super::reason::{Fact, Loser, Rule, Why};
 use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision};
-use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
-/// Operators that one wish to scatter a region may come to.
+/// Operators that one request to scatter a region may come to.
 pub const SCATTERS_MAX: u32 = 8;
 
 /// Moves and transfers for this at once in the whole cluster.
@@ -31,26 +29,18 @@ const OPERATORS_MAX: usize = 8;
 const TOLERANCE: u32 = 1;
 
 /// Plans moves and transfers; at most `room`, and none for regions that `planned` is about.
-pub(super) fn scatter(
-    view: &ClusterView,
-    settings: &Settings,
-    now: Duration,
-    planned: &[Decision],
-    room: usize,
-) -> Vec<Decision> {
-    if view.scattering.is_empty() {
+pub(super) fn scatter(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+    if cluster.view.scattering.is_empty() {
         return Vec::new();
     }
-    let mut scatterer = Scatterer::new(view, settings, now, planned);
-    gather(view, Rule::Scatter, OPERATORS_MAX, room, || {
+    let mut scatterer = Scatterer::new(cluster, planned);
+    gather(cluster, Rule::Scatter, OPERATORS_MAX, room, || {
         scatterer.next_move().or_else(|| scatterer.next_transfer())
     })
 }
 
 struct Scatterer<'a> {
-    view: &'a ClusterView,
-    settings: &'a Settings,
-    now: Duration,
+    cluster: Cluster<'a>,
     locations: Locations<'a>,
     /// Regions of the set per store.
     peers: Scales,
@@ -64,37 +54,28 @@ struct Scatterer<'a> {
 }
 
 impl<'a> Scatterer<'a> {
-    fn new(
-        view: &'a ClusterView,
-        settings: &'a Settings,
-        now: Duration,
-        planned: &[Decision],
-    ) -> Scatterer<'a> {
+    fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Scatterer<'a> {
         let set = || {
-            let ids = view.scattering.keys();
-            ids.filter_map(|id| view.regions.get(id))
+            let ids = cluster.view.scattering.keys();
+            ids.filter_map(|id| cluster.view.regions.get(id))
         };
-        let held = view.count(set());
-        let mut peers = Scales::of(view, settings, now, &held, |held| held.regions);
-        let mut leaders = Scales::of(view, settings, now, &held, |held| held.leaders);
-        leaders.exclude_evicted(view);
-        for (id, operator) in view.operators.iter() {
-            if view.scattering.contains_key(id) {
-                peers.foresee_peers(view, *id, operator.remaining());
-                leaders.foresee_leaders(view, *id, operator.remaining());
+        let held = cluster.view.count(set());
+        let mut peers = Scales::of(cluster, &held, |held| held.regions);
+        let mut leaders = Scales::of(cluster, &held, |held| held.leaders);
+        leaders.exclude_evicted(cluster.view);
+        for (id, operator) in cluster.view.operators.iter() {
+            if cluster.view.scattering.contains_key(id) {
+                peers.foresee_peers(cluster.view, *id, operator.remaining());
+                leaders.foresee_leaders(cluster.view, *id, operator.remaining());
             }
         }
         Scatterer {
-            view,
-            settings,
-            now,
-            locations: Locations::new(view, settings),
+            cluster,
+            locations: Locations::new(cluster),
             peers,
             leaders,
-            additions: Additions::new(view),
-            free: set()
-                .filter(|region| is_settled(view, region, settings, now))
-                .collect(),
+            additions: Additions::new(cluster),
+            free: set().filter(|region| cluster.is_settled(region)).collect(),
             busy: planned.iter().map(|decision| decision.region).collect(),
         }
     }
@@ -105,7 +86,7 @@ impl<'a> Scatterer<'a> {
             .peers
             .pairs(TOLERANCE)
             .into_iter()
-            .filter(|(_, to)| !self.additions.are_enough(to.0, self.settings))
+            .filter(|(_, to)| !self.additions.are_enough(to.0))
             .find_map(|(from, to)| Some((from, to, self.movable(from.0, to.0)?)))?;
         self.busy.insert(region.region.id);
         self.additions.add(to.0);
@@ -138,7 +119,7 @@ impl<'a> Scatterer<'a> {
         self.leaders.remove(from.0);
         self.leaders.add(to.0);
         let losers = self.leaders.losers(from.0, to.0, |store, led| {
-            match self.may_lead(region, store) {
+            match self.cluster.may_lead(region, store) {
                 true => Why::Score(i64::from(led)),
                 false => Why::NotCurrent,
             }
@@ -160,7 +141,7 @@ impl<'a> Scatterer<'a> {
             let peer = region.region.peer_on(from)?;
             let fits = !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
-                && !self.view.is_avoided(region.region.id, to, self.now)
+                && !self.cluster.is_avoided(region.region.id, to)
                 && !self.is_closer(region, peer, to);
             fits.then_some((*region, peer))
         })
@@ -171,13 +152,8 @@ impl<'a> Scatterer<'a> {
         free.find(|region| {
             !self.busy.contains(&region.region.id)
                 && region.leader.is_some_and(|leader| leader.store == from)
-                && self.may_lead(region, to)
+                && self.cluster.may_lead(region, to)
         })
-    }
-
-    fn may_lead(&self, region: &RegionView, store: StoreId) -> bool {
-        let peer = region.region.peer_on(store);
-        peer.is_some_and(|peer| is_healthy(self.view, region, peer, self.settings, self.now))
     }
 
     fn is_closer(&self, region: &RegionView, peer: Peer, to: StoreId) -> bool {
@@ -199,16 +175,5 @@ fn decision(
         (at_target, u64::from(to.1)),
         ("difference left alone", u64::from(TOLERANCE)),
     ];
-    Decision {
-        region: region.region.id,
-        epoch: region.region.epoch,
-        action,
-        reason: Reason {
-            rule: Rule::Scatter,
-            facts: Fact::list(facts),
-            chosen: Some((to.0, i64::from(to.1))),
-            losers,
-            neighbours: Vec::new(),
-        },
-    }
+    Decision::new(region, action, Rule::Scatter, Fact::list(facts), to, losers)
 }

@@ -14,10 +14,9 @@ use bytes::Bytes;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
+use super::cluster::Cluster;
 use super::merging::Merge;
 use super::order::{Cause, Change, Ending, Order, Progress};
-use super::safety::{first_damaged, is_damaged, is_healthy, may_exchange, may_remove};
-use crate::state::Settings;
 use crate::view::{ClusterView, RegionView};
 
 /// A transfer or a change of membership without data takes no longer than this.
@@ -133,20 +132,14 @@ impl Step {
     }
 
     /// What to tell the leader so that this step gets done.
-    pub(super) fn order(
-        &self,
-        view: &ClusterView,
-        region: &RegionView,
-        settings: &Settings,
-        now: Duration,
-    ) -> Progress {
+    pub(super) fn order(&self, cluster: Cluster<'_>, region: &RegionView) -> Progress {
         let Some(leader) = region.leader else {
             return Progress::Wait;
         };
         if region.is_joint() {
             return Progress::Wait;
         }
-        if let Some(peer) = self.waits_for_damaged(view, region) {
+        if let Some(peer) = self.waits_for_damaged(cluster, region) {
             return cancelled(Cause::PeerDamaged { peer });
         }
         let change = match self {
@@ -165,24 +158,22 @@ impl Step {
                 Some(_) if !region.is_current(*peer) => return Progress::Wait,
                 Some(_) => Change::Promote(Peer::voter(*peer, *store)),
             },
-            Step::Exchange { new, old } => {
-                match exchange(view, region, *new, *old, settings, now) {
-                    Ok(Some(change)) => change,
-                    Ok(None) => return Progress::Wait,
-                    Err(cause) => return cancelled(cause),
-                }
-            }
+            Step::Exchange { new, old } => match exchange(cluster, region, *new, *old) {
+                Ok(Some(change)) => change,
+                Ok(None) => return Progress::Wait,
+                Err(cause) => return cancelled(cause),
+            },
             Step::Remove { peer, .. } => {
                 let Some(there) = region.region.peer(*peer) else {
                     return Progress::Wait;
                 };
-                // Asked again now, with what is known now (M10).
-                if !may_remove(view, region, *peer, settings, now) {
+                // Asked again cluster.now, with what is known cluster.now (M10).
+                if !cluster.may_remove(region, *peer) {
                     return cancelled(Cause::PeerNeeded { peer: *peer });
                 }
                 // A leader cannot remove itself: whoever can takes over first.
                 if leader.id == *peer {
-                    match successor(view, region, *peer, settings, now) {
+                    match successor(cluster, region, *peer) {
                         Some(successor) => Change::TransferLeader(successor),
                         None => return cancelled(Cause::PeerNeeded { peer: *peer }),
                     }
@@ -191,22 +182,20 @@ impl Step {
                 }
             }
             Step::TransferLeader { peer, .. } => match region.region.peer(*peer) {
-                Some(there) if is_healthy(view, region, there, settings, now) => {
-                    Change::TransferLeader(there)
-                }
+                Some(there) if cluster.is_healthy(region, there) => Change::TransferLeader(there),
                 _ => return cancelled(Cause::PeerUnfit { peer: *peer }),
             },
             Step::Split { version, keys } => {
                 if region.region.epoch.version > *version {
-                    return after_split(view, *version, keys);
+                    return after_split(cluster.view, *version, keys);
                 }
                 // First things first: the rule that replaces it waits for this operator to end.
-                if let Some(damaged) = first_damaged(view, region) {
+                if let Some(damaged) = cluster.first_damaged(region) {
                     return cancelled(Cause::PeerDamaged { peer: damaged.id });
                 }
                 Change::Split(keys.clone())
             }
-            Step::Merge(merge) => match merge.change(view, region, settings, now) {
+            Step::Merge(merge) => match merge.change(cluster, region) {
                 Some(change) => change,
                 None => return Progress::Wait,
             },
@@ -220,7 +209,7 @@ impl Step {
     }
 
     /// The peer that has to catch up for this step and never will, because it is damaged.
-    fn waits_for_damaged(&self, view: &ClusterView, region: &RegionView) -> Option<PeerId> {
+    fn waits_for_damaged(&self, cluster: Cluster<'_>, region: &RegionView) -> Option<PeerId> {
         let peer = match self {
             Step::AddLearner { peer, .. } | Step::Promote { peer, .. } => *peer,
             Step::Exchange { new, .. } => new.id,
@@ -230,18 +219,16 @@ impl Step {
             | Step::Merge(_) => return None,
         };
         let there = region.region.peer(peer)?;
-        is_damaged(view, region, there).then_some(peer)
+        cluster.is_damaged(region, there).then_some(peer)
     }
 }
 
 /// What to order so that `new` votes and `old` is gone; nothing while `new` is not caught up.
 fn exchange(
-    view: &ClusterView,
+    cluster: Cluster<'_>,
     region: &RegionView,
     new: Peer,
     old: Peer,
-    settings: &Settings,
-    now: Duration,
 ) -> Result<Option<Change>, Cause> {
     let Some(learner) = region.region.peer(new.id) else {
         return Err(Cause::PeerGone { peer: new.id });
@@ -253,12 +240,12 @@ fn exchange(
     if there.is_none_or(|there| there.role != PeerRole::Voter) {
         return Ok(Some(Change::Promote(new)));
     }
-    // Asked now, with what is known now (M10).
-    if !may_exchange(view, region, learner, old.id, settings, now) {
+    // Asked cluster.now, with what is known cluster.now (M10).
+    if !cluster.may_exchange(region, learner, old.id) {
         return Err(Cause::PeerNeeded { peer: old.id });
     }
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
-    let successor = successor(view, region, old.id, settings, now).filter(|_| leads);
+    let successor = successor(cluster, region, old.id).filter(|_| leads);
     Ok(Some(match successor {
         Some(successor) => Change::TransferLeader(successor),
         // A leader that is alone hands over to the new voter when it leaves the joint state.
@@ -270,15 +257,8 @@ fn exchange(
 }
 
 /// A healthy voter that could lead instead of `peer`.
-fn successor(
-    view: &ClusterView,
-    region: &RegionView,
-    peer: PeerId,
-    settings: &Settings,
-    now: Duration,
-) -> Option<Peer> {
-    let healthy =
-        |other: &Peer| other.id != peer && is_healthy(view, region, *other, settings, now);
+fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<Peer> {
+    let healthy = |other: &Peer| other.id != peer && cluster.is_healthy(region, *other);
     region.voters().find(healthy)
 }
 

@@ -5,7 +5,7 @@ use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 use tonic::{Request, Response, Status};
 
-use super::members::acquaintances;
+use super::members::known_members_to_proto;
 use super::{Leader, Service, millis, unavailable};
 use crate::membership::{Objection, check_registration};
 use crate::readiness::Knowledge;
@@ -129,7 +129,7 @@ impl Service {
             }
             _ => Ok(placement::RegisterResponse {
                 refusal: String::new(),
-                members: acquaintances(&self.group().state().read()),
+                members: known_members_to_proto(&self.group().state().read()),
             }),
         }
     }

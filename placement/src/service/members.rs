@@ -139,7 +139,7 @@ impl Service {
         let group = self.group();
         let region = group.region()?;
         let status = group.platform().status().await?;
-        why_needed(&region, member, &status.silent)
+        why_needed(&region, member, &status.silent, &status.pending_peers)
     }
 
     /// How the members stand.
@@ -147,7 +147,7 @@ impl Service {
         let group = self.group();
         let silent = group.platform().status().await.map(|status| status.silent);
         let silent: BTreeMap<PeerId, Duration> = silent.into_iter().flatten().collect();
-        let leader = group.office().leader;
+        let leader = group.known_leader().leader;
         let region = group.region().unwrap_or_default();
         let role = |id: PeerId| region.peer(id).map(|peer| peer.role);
         let members = self.members();
@@ -198,16 +198,16 @@ impl Service {
                 refusal: String::new(),
                 group: self.shared.member_clients.fingerprint(),
                 member_id: member.id.0,
-                members: acquaintances(&state),
+                members: known_members_to_proto(&state),
             },
         }
     }
 }
 
 /// All that have registered.
-pub(super) fn acquaintances(state: &State) -> Vec<placement::Acquaintance> {
+pub(super) fn known_members_to_proto(state: &State) -> Vec<placement::KnownMember> {
     let came = state.members().values().filter(|it| !it.is_invited());
-    let known = came.map(|it| placement::Acquaintance {
+    let known = came.map(|it| placement::KnownMember {
         member_id: it.id.0,
         name: it.name.clone(),
         url: it.url.clone(),

@@ -36,7 +36,7 @@ impl Service {
                             remove_peer, move_peer or merge";
             return refuse(header, ErrorType::InvalidValue, sentence.into());
         };
-        let wish = manual_from_proto(action);
+        let request = manual_from_proto(action);
         let region = match message.region_id {
             0 => {
                 let state = self.group().state().read();
@@ -44,7 +44,7 @@ impl Service {
             }
             id => Some(GroupId(id)),
         };
-        if let Manual::Split { keys } = &wish
+        if let Manual::Split { keys } = &request
             && let Some(sentence) = self.parted(keys)
         {
             return refuse(header, ErrorType::InvalidValue, sentence);
@@ -53,7 +53,7 @@ impl Service {
             let sentence = "no region is known that contains the key: ask again in a moment";
             return refuse(header, ErrorType::RegionNotFound, sentence.into());
         };
-        for region in [Some(region), wish.target()].into_iter().flatten() {
+        for region in [Some(region), request.target()].into_iter().flatten() {
             self.await_free(&leadership, region, asked_at + PATIENCE)
                 .await;
         }
@@ -62,7 +62,7 @@ impl Service {
         let group = self.group();
         let settings = *group.state().read().settings();
         let now = group.now();
-        if let Err(reason) = leadership.admit_manual(region, &wish, ids, &settings, now) {
+        if let Err(reason) = leadership.admit_manual(region, &request, ids, &settings, now) {
             return refuse(header, refusal_kind(&reason), reason.to_string());
         }
         let coordinator = leadership.coordinator();

@@ -6,8 +6,9 @@ use tinykv_keys::Asker;
 use tinykv_proto::placement;
 use tonic::{Request, Response, Status};
 
+use super::audit::audited;
 use super::operators::list_running;
-use super::{Service, millis};
+use super::{Service, millis, respond};
 use crate::convert::{
     down_to_proto, peer_to_proto, pending_to_proto, region_to_proto, store_to_proto,
 };
@@ -28,7 +29,7 @@ impl placement::placement_server::Placement for Service {
         let leadership = self.lead().await?;
         let header = self.operator_header(request.header.as_ref())?;
         let group = self.group();
-        let leader_member_id = group.office().leader.map_or(0, |leader| leader.0);
+        let leader_member_id = group.known_leader().leader.map_or(0, |leader| leader.0);
         let cluster_version_possible = self.possible_version(&leadership).await;
         let (members, now) = (self.members(), group.now());
         // Always in this order: state, then coordinator.
@@ -60,99 +61,84 @@ impl placement::placement_server::Placement for Service {
         &self,
         request: Request<placement::AddOperatorRequest>,
     ) -> Result<Response<placement::AddOperatorResponse>, Status> {
-        self.begin_operator(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.begin_operator(it)).await
     }
 
     async fn list_operators(
         &self,
         request: Request<placement::ListOperatorsRequest>,
     ) -> Result<Response<placement::ListOperatorsResponse>, Status> {
-        Service::list_operators(self, request.into_inner())
-            .await
-            .map(Response::new)
+        respond(Service::list_operators(self, request.into_inner())).await
     }
 
     async fn cancel_operator(
         &self,
         request: Request<placement::CancelOperatorRequest>,
     ) -> Result<Response<placement::CancelOperatorResponse>, Status> {
-        self.end_operator(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.end_operator(it)).await
     }
 
     async fn configure(
         &self,
         request: Request<placement::ConfigureRequest>,
     ) -> Result<Response<placement::ConfigureResponse>, Status> {
-        self.show_settings(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.show_settings(it)).await
     }
 
     async fn drain(
         &self,
         request: Request<placement::DrainRequest>,
     ) -> Result<Response<placement::DrainResponse>, Status> {
-        self.drain_store(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.drain_store(it)).await
     }
 
     async fn evict_leaders(
         &self,
         request: Request<placement::EvictLeadersRequest>,
     ) -> Result<Response<placement::EvictLeadersResponse>, Status> {
-        self.keep_from_leading(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.keep_from_leading(it)).await
     }
 
     async fn scatter(
         &self,
         request: Request<placement::ScatterRequest>,
     ) -> Result<Response<placement::ScatterResponse>, Status> {
-        self.scatter_regions(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.scatter_regions(it)).await
     }
 
     async fn label_store(
         &self,
         request: Request<placement::LabelStoreRequest>,
     ) -> Result<Response<placement::LabelStoreResponse>, Status> {
-        self.set_labels(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.set_labels(it)).await
     }
 
     async fn change_members(
         &self,
         request: Request<placement::ChangeMembersRequest>,
     ) -> Result<Response<placement::ChangeMembersResponse>, Status> {
-        self.steer_members(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.steer_members(it)).await
     }
 
     async fn keep_prefix(
         &self,
         request: Request<placement::KeepPrefixRequest>,
     ) -> Result<Response<placement::KeepPrefixResponse>, Status> {
-        self.kept_prefixes(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.kept_prefixes(it)).await
     }
 
     async fn remove_tombstones(
         &self,
         request: Request<placement::RemoveTombstonesRequest>,
     ) -> Result<Response<placement::RemoveTombstonesResponse>, Status> {
-        self.forget_stores(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.forget_stores(it)).await
+    }
+
+    async fn report_lock_waits(
+        &self,
+        request: Request<placement::ReportLockWaitsRequest>,
+    ) -> Result<Response<placement::ReportLockWaitsResponse>, Status> {
+        respond(self.find_deadlocks(request.into_inner())).await
     }
 }
 

@@ -4,8 +4,9 @@ use futures::StreamExt;
 use tinykv_proto::pdpb;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::audit::audited;
 use super::regions::Direction;
-use super::{Answers, Service};
+use super::{Answers, Service, respond};
 
 #[tonic::async_trait]
 impl pdpb::pd_server::Pd for Service {
@@ -80,68 +81,82 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::GetStoreRequest>,
     ) -> Result<Response<pdpb::GetStoreResponse>, Status> {
-        self.one_store(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.one_store(request.into_inner())).await
     }
 
     async fn get_all_stores(
         &self,
         request: Request<pdpb::GetAllStoresRequest>,
     ) -> Result<Response<pdpb::GetAllStoresResponse>, Status> {
-        self.all_stores(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.all_stores(request.into_inner())).await
     }
 
     async fn bootstrap(
         &self,
         request: Request<pdpb::BootstrapRequest>,
     ) -> Result<Response<pdpb::BootstrapResponse>, Status> {
-        self.bootstrap_cluster(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.bootstrap_cluster(request.into_inner())).await
     }
 
     async fn is_bootstrapped(
         &self,
         request: Request<pdpb::IsBootstrappedRequest>,
     ) -> Result<Response<pdpb::IsBootstrappedResponse>, Status> {
-        self.is_cluster_bootstrapped(request).await
+        self.lead().await?;
+        let header = self.header(request.get_ref().header.as_ref())?;
+        Ok(Response::new(pdpb::IsBootstrappedResponse {
+            header: Some(header),
+            bootstrapped: self.group().state().read().is_bootstrapped(),
+        }))
     }
 
     async fn alloc_id(
         &self,
         request: Request<pdpb::AllocIdRequest>,
     ) -> Result<Response<pdpb::AllocIdResponse>, Status> {
-        self.allocate_ids(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.allocate_ids(request.into_inner())).await
     }
 
     async fn put_store(
         &self,
         request: Request<pdpb::PutStoreRequest>,
     ) -> Result<Response<pdpb::PutStoreResponse>, Status> {
-        self.register_store(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.register_store(request.into_inner())).await
     }
 
     async fn store_heartbeat(
         &self,
         request: Request<pdpb::StoreHeartbeatRequest>,
     ) -> Result<Response<pdpb::StoreHeartbeatResponse>, Status> {
-        self.beat(request.into_inner()).await.map(Response::new)
+        respond(self.beat(request.into_inner())).await
     }
 
     async fn region_heartbeat(
         &self,
         request: Request<Streaming<pdpb::RegionHeartbeatRequest>>,
     ) -> Result<Response<Answers<pdpb::RegionHeartbeatResponse>>, Status> {
-        self.heartbeat_stream(request.into_inner().boxed())
-            .await
-            .map(Response::new)
+        respond(self.heartbeat_stream(request.into_inner().boxed())).await
+    }
+
+    async fn get_gc_safe_point(
+        &self,
+        request: Request<pdpb::GetGcSafePointRequest>,
+    ) -> Result<Response<pdpb::GetGcSafePointResponse>, Status> {
+        respond(self.safe_point(request.into_inner())).await
+    }
+
+    async fn update_gc_safe_point(
+        &self,
+        request: Request<pdpb::UpdateGcSafePointRequest>,
+    ) -> Result<Response<pdpb::UpdateGcSafePointResponse>, Status> {
+        audited(request, |it| self.raise_safe_point(it)).await
+    }
+
+    async fn update_service_gc_safe_point(
+        &self,
+        request: Request<pdpb::UpdateServiceGcSafePointRequest>,
+    ) -> Result<Response<pdpb::UpdateServiceGcSafePointResponse>, Status> {
+        audited(request, |it| self.hold_history(it)).await
     }
 
     async fn get_cluster_config(
@@ -165,35 +180,27 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::PutClusterConfigRequest>,
     ) -> Result<Response<pdpb::PutClusterConfigResponse>, Status> {
-        self.change_settings(request.into_inner())
-            .await
-            .map(Response::new)
+        audited(request, |it| self.change_settings(it)).await
     }
 
     async fn get_operator(
         &self,
         request: Request<pdpb::GetOperatorRequest>,
     ) -> Result<Response<pdpb::GetOperatorResponse>, Status> {
-        self.operator_of(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.operator_of(request.into_inner())).await
     }
 
     async fn ask_batch_split(
         &self,
         request: Request<pdpb::AskBatchSplitRequest>,
     ) -> Result<Response<pdpb::AskBatchSplitResponse>, Status> {
-        self.split_ids(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.split_ids(request.into_inner())).await
     }
 
     async fn report_batch_split(
         &self,
         request: Request<pdpb::ReportBatchSplitRequest>,
     ) -> Result<Response<pdpb::ReportBatchSplitResponse>, Status> {
-        self.take_over_split(request.into_inner())
-            .await
-            .map(Response::new)
+        respond(self.take_over_split(request.into_inner())).await
     }
 }

@@ -83,6 +83,9 @@ fn check_key(key: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
+/// Why a member that led a moment ago does not answer.
+const NEW_LEADER: &str = "the placement group elects a new leader";
+
 impl Service {
     fn view_of(
         &self,
@@ -162,13 +165,17 @@ impl Service {
             tokio::select! {
                 biased;
                 () = leadership.ended.cancelled() => {
-                    return Err(Status::unavailable("the placement group elects a new leader"));
+                    return Err(Status::unavailable(NEW_LEADER));
                 }
                 // The view lives as long as the leadership that is held here.
                 _ = changes.changed() => {}
                 () = self.group().sleep(left) => break located,
             }
         };
+        // Another member may lead by now, and have shown a newer region.
+        if !self.group().holds_lease(leadership.term) {
+            return Err(Status::unavailable(NEW_LEADER));
+        }
         Ok(Response::new(answer(header, located, asker)))
     }
 

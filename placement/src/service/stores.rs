@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tinykv_node::identity::Starts;
 use tinykv_proto::pdpb;
-use tinykv_replica::StoreId;
-use tonic::{Request, Response, Status};
+use tinykv_replica::{Region, StoreId};
+use tonic::Status;
 
 use super::{Service, failure, refusal, unavailable};
 use crate::convert::{
@@ -217,10 +217,15 @@ impl Service {
         };
         let version = group.state().read().cluster_version();
         self.hear_time(id, &message);
+        self.on_cleared(message.cleared).await;
         let stats = stats_from_proto(&message);
         let state = leadership.on_store_heartbeat(id, stats, &settings, group.now());
         let collected = leadership.on_remains(id, &remains_from_proto(&message), group.now());
         let drawn = self.leader_loop().draw_timestamps(&leadership, 1).await;
+        let (safe_point, cleared) = {
+            let state = group.state().read();
+            (state.history().safe_point, state.history().cleared)
+        };
         Ok(pdpb::StoreHeartbeatResponse {
             header: Some(header),
             cluster_version: env!("CARGO_PKG_VERSION").into(),
@@ -233,6 +238,8 @@ impl Service {
             wants_presence: collected.wants_presence,
             version,
             version_wanted,
+            safe_point,
+            cleared,
         })
     }
 
@@ -301,19 +308,12 @@ impl Service {
 fn bootstrap_command(message: &pdpb::BootstrapRequest) -> Result<Command, String> {
     let store = registered(message.store.as_ref(), message.header.as_ref())?;
     // TiKV's form names one region; ours names all of them.
-    let regions = if message.regions.is_empty() {
-        message
-            .region
-            .iter()
-            .map(region_from_proto)
-            .collect::<Result<Vec<_>, _>>()?
-    } else {
-        message
-            .regions
-            .iter()
-            .map(region_from_proto)
-            .collect::<Result<Vec<_>, _>>()?
+    let named = match message.regions.is_empty() {
+        true => message.region.as_slice(),
+        false => &message.regions,
     };
+    let regions: Result<Vec<Region>, String> = named.iter().map(region_from_proto).collect();
+    let regions = regions?;
     let edges = tinykv_keys::bootstrap_regions();
     let fits = regions.len() == edges.len()
         && regions
@@ -333,18 +333,4 @@ fn registered(
     let store = store.ok_or("the request names no store")?;
     let header = header.ok_or("the request has no header")?;
     store_from_proto(store, header)
-}
-
-impl Service {
-    pub(super) async fn is_cluster_bootstrapped(
-        &self,
-        request: Request<pdpb::IsBootstrappedRequest>,
-    ) -> Result<Response<pdpb::IsBootstrappedResponse>, Status> {
-        self.lead().await?;
-        let header = self.header(request.get_ref().header.as_ref())?;
-        Ok(Response::new(pdpb::IsBootstrappedResponse {
-            header: Some(header),
-            bootstrapped: self.group().state().read().is_bootstrapped(),
-        }))
-    }
 }

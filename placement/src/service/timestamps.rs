@@ -49,6 +49,7 @@ impl Service {
             .draw_timestamps(&leadership, request.count)
             .await
             .map_err(|error| unavailable(&error))?;
+        leadership.note_drawn();
         let timestamp = timestamp_to_proto(last)
             .ok_or_else(|| Status::internal("the clock is beyond all bounds"))?;
         Ok(pdpb::TsoResponse {

@@ -4,18 +4,18 @@
 //! same. What it needs from the outside (a random cluster id, a clock for timestamps) is in it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_access::Policy;
 use tinykv_node::identity::{Start, Starts};
 use tinykv_node::version::CLUSTER_VERSION_MIN;
-use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Region, StoreId};
+use tinykv_raft::PeerId;
+use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
-use super::codec::{DecodeError, Reader, Writer, unknown};
-use super::records::{
-    MemberRecord, StoreLife, StoreRecord, decode_labels, decode_region, encode_labels,
-    encode_region,
-};
+use super::access::decode_policy;
+use super::records::{MemberRecord, StoreLife, StoreRecord, decode_labels, encode_labels};
+use super::rows::DecodeError;
 use super::settings::Settings;
 
 /// The format version of commands. Another one is refused, never guessed at.
@@ -128,6 +128,31 @@ pub enum Command {
         /// Of raw keys.
         prefix: Bytes,
     },
+    /// Nobody reads transactional keys below this timestamp any more; from cluster version 4 on.
+    RaiseSafePoint {
+        /// The timestamp.
+        safe_point: u64,
+        /// Holds that have ended by now do not count.
+        now_ms: u64,
+    },
+    /// No transaction that began before this timestamp has a lock; from cluster version 4 on.
+    ClearHistory {
+        /// The timestamp.
+        upto: u64,
+    },
+    /// The history of transactional keys is held for somebody; from cluster version 4 on.
+    HoldHistory {
+        /// For whom.
+        name: String,
+        /// From this timestamp on.
+        at: u64,
+        /// Until then; the present: it is let go.
+        until_ms: u64,
+        /// The present.
+        now_ms: u64,
+    },
+    /// Replaces users, roles and grants by their next revision; from cluster version 4 on.
+    SetPolicy(Arc<Policy>),
     /// Replaces the settings.
     ChangeSettings(Settings),
     /// Changes one setting.
@@ -142,7 +167,8 @@ pub enum Command {
 impl Command {
     /// The bytes of the entry.
     pub fn encode(&self) -> Bytes {
-        let mut out = Writer::new(VERSION, self.tag());
+        let mut out = Encoder::new(VERSION);
+        out.u8(self.tag());
         match self {
             Command::Found {
                 cluster_id,
@@ -159,8 +185,8 @@ impl Command {
                 stores,
             } => {
                 out.u32(*version);
-                encode_ids(members.iter().map(|member| member.0), &mut out);
-                encode_ids(stores.iter().map(|store| store.0), &mut out);
+                out.list(members, |out, member| out.u64(member.0));
+                out.list(stores, |out, store| out.u64(store.0));
             }
             Command::RegisterMember(member) | Command::InviteMember(member) => {
                 member.encode(&mut out);
@@ -170,7 +196,7 @@ impl Command {
             Command::RaiseTimestampBound { bound_ms } => out.u64(*bound_ms),
             Command::Bootstrap { store, regions } => {
                 store.encode(&mut out);
-                encode_regions(regions, &mut out);
+                out.list(regions, Encoder::region);
             }
             Command::PutStore(store) => store.encode(&mut out),
             Command::StartStore { store, starts } => {
@@ -192,14 +218,31 @@ impl Command {
                 out.u64(store.0);
                 encode_labels(labels, &mut out);
             }
-            Command::UpdateRegions { regions } => encode_regions(regions, &mut out),
+            Command::UpdateRegions { regions } => out.list(regions, Encoder::region),
             Command::KeepPrefix { prefix } | Command::ReleasePrefix { prefix } => {
                 out.bytes(prefix);
             }
+            Command::RaiseSafePoint { safe_point, now_ms } => {
+                out.u64(*safe_point);
+                out.u64(*now_ms);
+            }
+            Command::ClearHistory { upto } => out.u64(*upto),
+            Command::HoldHistory {
+                name,
+                at,
+                until_ms,
+                now_ms,
+            } => {
+                out.bytes(name);
+                for number in [at, until_ms, now_ms] {
+                    out.u64(*number);
+                }
+            }
+            Command::SetPolicy(policy) => out.bytes(policy.encode()),
             Command::ChangeSettings(settings) => settings.encode(&mut out),
             Command::ChangeSetting { name, value } => {
-                out.text(name);
-                out.text(value);
+                out.bytes(name);
+                out.bytes(value);
             }
         }
         out.finish()
@@ -207,61 +250,59 @@ impl Command {
 
     /// Reads an entry. Total: any bytes give a command or an error.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
-        let mut from = Reader::new(bytes);
-        let command = match from.open(VERSION, "command")? {
+        let mut from = Decoder::new(bytes, VERSION, "command")?;
+        let command = match from.u8()? {
             1 => Command::Found {
-                cluster_id: from.u64("cluster id")?,
+                cluster_id: from.u64()?,
                 version: CLUSTER_VERSION_MIN,
             },
             2 => Command::RegisterMember(MemberRecord::decode(&mut from)?),
-            3 => Command::ReserveIds {
-                count: from.u32("id count")?,
-            },
+            3 => Command::ReserveIds { count: from.u32()? },
             4 => Command::RaiseTimestampBound {
-                bound_ms: from.u64("timestamp bound")?,
+                bound_ms: from.u64()?,
             },
             5 => Command::Bootstrap {
                 store: StoreRecord::decode(&mut from)?,
-                regions: decode_regions(&mut from)?,
+                regions: from.list(Decoder::region)?,
             },
             6 => Command::PutStore(StoreRecord::decode(&mut from)?),
             7 => Command::SetStoreLife {
-                store: StoreId(from.u64("store id")?),
-                life: StoreLife::from_number(from.u8("store life")?)?,
+                store: StoreId(from.u64()?),
+                life: StoreLife::decode(&mut from)?,
             },
             8 => Command::UpdateRegions {
-                regions: decode_regions(&mut from)?,
+                regions: from.list(Decoder::region)?,
             },
             9 => Command::ChangeSettings(Settings::decode(&mut from)?),
             10 => Command::ChangeSetting {
-                name: from.text("setting name")?,
-                value: from.text("setting")?,
+                name: from.text()?,
+                value: from.text()?,
             },
             11 => Command::ForgetStore {
-                store: StoreId(from.u64("store id")?),
+                store: StoreId(from.u64()?),
             },
             12 => Command::EvictLeaders {
-                store: StoreId(from.u64("store id")?),
+                store: StoreId(from.u64()?),
             },
             13 => Command::AdmitLeaders {
-                store: StoreId(from.u64("store id")?),
+                store: StoreId(from.u64()?),
             },
             14 => Command::SetLabels {
-                store: StoreId(from.u64("store id")?),
+                store: StoreId(from.u64()?),
                 labels: decode_labels(&mut from)?,
             },
             15 => Command::InviteMember(MemberRecord::decode(&mut from)?),
             16 => Command::RemoveMember {
-                member: PeerId(from.u64("member id")?),
+                member: PeerId(from.u64()?),
             },
             17 => Command::Found {
-                cluster_id: from.u64("cluster id")?,
-                version: from.u32("cluster version")?,
+                cluster_id: from.u64()?,
+                version: from.u32()?,
             },
             18 => Command::RaiseClusterVersion {
-                version: from.u32("cluster version")?,
-                members: decode_ids(&mut from)?.into_iter().map(PeerId).collect(),
-                stores: decode_ids(&mut from)?.into_iter().map(StoreId).collect(),
+                version: from.u32()?,
+                members: from.list(|from| from.u64().map(PeerId))?,
+                stores: from.list(|from| from.u64().map(StoreId))?,
             },
             19 => Command::StartStore {
                 store: StoreRecord::decode(&mut from)?,
@@ -272,14 +313,26 @@ impl Command {
                 starts: decode_starts(&mut from)?,
             },
             21 => Command::KeepPrefix {
-                prefix: from.bytes("prefix")?,
+                prefix: from.bytes()?,
             },
             22 => Command::ReleasePrefix {
-                prefix: from.bytes("prefix")?,
+                prefix: from.bytes()?,
             },
-            other => return Err(unknown("command tag", other)),
+            23 => Command::RaiseSafePoint {
+                safe_point: from.u64()?,
+                now_ms: from.u64()?,
+            },
+            24 => Command::ClearHistory { upto: from.u64()? },
+            25 => Command::HoldHistory {
+                name: from.text()?,
+                at: from.u64()?,
+                until_ms: from.u64()?,
+                now_ms: from.u64()?,
+            },
+            26 => Command::SetPolicy(decode_policy(&mut from)?),
+            _ => return Err(from.error("unknown kind of command").into()),
         };
-        from.finish()?;
+        from.end()?;
         Ok(command)
     }
 
@@ -310,279 +363,26 @@ impl Command {
             Command::StartMember { .. } => 20,
             Command::KeepPrefix { .. } => 21,
             Command::ReleasePrefix { .. } => 22,
+            Command::RaiseSafePoint { .. } => 23,
+            Command::ClearHistory { .. } => 24,
+            Command::HoldHistory { .. } => 25,
+            Command::SetPolicy(_) => 26,
         }
     }
 }
 
-/// What a command came to, told to whoever waits for it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The id the cluster has.
-    Cluster {
-        /// Not 0.
-        id: u64,
-    },
-    /// Ids that belong to the proposer alone: `first` and the `count - 1` after it.
-    Ids {
-        /// The first of the run.
-        first: u64,
-        /// How many.
-        count: u32,
-    },
-    /// The bound in force, at least the proposed one.
-    TimestampBound {
-        /// Milliseconds since the Unix epoch.
-        bound_ms: u64,
-    },
-    /// The regions are in the routes.
-    Routed {
-        /// Regions that are gone because newer ones took their place.
-        removed: Vec<GroupId>,
-    },
-    /// Done, or it was so already.
-    Done,
-    /// Refused; nothing changed.
-    Refused(Refusal),
-}
-
-/// Why a command was refused. `Display` is the sentence the caller reads.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// Another store was first.
-    #[error("the cluster is already bootstrapped")]
-    AlreadyBootstrapped,
-    /// A store or region came before the bootstrap.
-    #[error("the cluster is not bootstrapped yet")]
-    NotBootstrapped,
-    /// The first regions do not tile the key space with one peer each on the given store.
-    #[error("the first regions are wrong: {what}")]
-    BadBootstrap {
-        /// What is wrong with them.
-        what: String,
-    },
-    /// The record lacks something.
-    #[error("store {store} cannot join: {what}")]
-    BadStore {
-        /// The store's id.
-        store: StoreId,
-        /// What is wrong with it.
-        what: String,
-    },
-    /// No such store.
-    #[error("store {store} does not exist: list the stores for those that do")]
-    UnknownStore {
-        /// The id asked for.
-        store: StoreId,
-    },
-    /// The id belongs to another data directory.
-    #[error(
-        "store {store} is another data directory (incarnation {known:016x}, this one is {found:016x}): \
-         start with an empty directory to join as a new store"
-    )]
-    ForeignStore {
-        /// The id both claim.
-        store: StoreId,
-        /// The incarnation that registered it.
-        known: u64,
-        /// The one refused.
-        found: u64,
-    },
-    /// The data directory is an old copy.
-    #[error(
-        "store {store} came back with an older data directory (start {found}, start {known} was seen \
-         already): it has forgotten what it promised and must join as a new store"
-    )]
-    OutdatedStore {
-        /// The store's id.
-        store: StoreId,
-        /// The latest start seen.
-        known: u64,
-        /// The one refused.
-        found: u64,
-    },
-    /// Another process was started on a copy of the data directory.
-    #[error(
-        "{who} was let in at {address} on another copy of this data directory; this copy lacks what it \
-         promised since, so delete it"
-    )]
-    CopiedDirectory {
-        /// The store or member, for people.
-        who: String,
-        /// Where the other process is reached.
-        address: String,
-    },
-    /// The store was removed for good.
-    #[error("store {store} was removed from the cluster: join with an empty data directory")]
-    TombstoneStore {
-        /// The store's id.
-        store: StoreId,
-    },
-    /// Two stores may not share an address.
-    #[error("address {address} belongs to store {holder}")]
-    AddressTaken {
-        /// The address asked for.
-        address: String,
-        /// Whose it is.
-        holder: StoreId,
-    },
-    /// Without the store regions would have fewer replicas than they have now.
-    #[error(
-        "store {store} is needed: {others} others would stay for {wanted} replicas of each region; \
-         add a store first, or lower replica_count"
-    )]
-    NeededStore {
-        /// The store.
-        store: StoreId,
-        /// How many would stay.
-        others: usize,
-        /// Voters a region should have now.
-        wanted: u32,
-    },
-    /// The life of a store does not go from there to here.
-    #[error("store {store} cannot go from {from:?} to {to:?}")]
-    BadLife {
-        /// The store.
-        store: StoreId,
-        /// What it is.
-        from: StoreLife,
-        /// What was asked for.
-        to: StoreLife,
-    },
-    /// Only what has left is forgotten.
-    #[error("store {store} is no tombstone: drain it first, then it becomes one")]
-    NoTombstone {
-        /// The store.
-        store: StoreId,
-    },
-    /// Somebody must lead.
-    #[error(
-        "store {store} is the last that may lead: end the eviction of another one first, or add a \
-         store"
-    )]
-    LastLeader {
-        /// The store.
-        store: StoreId,
-    },
-    /// A label says nothing about where a store stands.
-    #[error(
-        "there is no level `{level}`: a label names one of {levels} (the setting location_labels)"
-    )]
-    UnknownLevel {
-        /// The key of the label.
-        level: String,
-        /// Those there are.
-        levels: String,
-    },
-    /// Something came back to a store after it had left.
-    #[error("region {region} still names store {store}: wait until its peer there is replaced")]
-    HeldStore {
-        /// The store.
-        store: StoreId,
-        /// The first such region.
-        region: GroupId,
-    },
-    /// A member whose identity does not fit what it registered with.
-    #[error("member {name} cannot join: {what}")]
-    BadMember {
-        /// Its name.
-        name: String,
-        /// What does not fit.
-        what: String,
-    },
-    /// No such member of the placement group.
-    #[error(
-        "there is no member {member} of the placement group: list the members for those there are"
-    )]
-    UnknownMember {
-        /// The id asked for.
-        member: PeerId,
-    },
-    /// Somebody must be there.
-    #[error("{name} is the last member of the placement group: add another one first")]
-    LastMember {
-        /// Its name.
-        name: String,
-    },
-    /// A region descriptor that no region can have.
-    #[error("region {region} is malformed: {what}")]
-    BadRegion {
-        /// Its id.
-        region: GroupId,
-        /// What is wrong with it.
-        what: String,
-    },
-    /// No route leads to it.
-    #[error("region {region} is not known")]
-    UnknownRegion {
-        /// The id asked for.
-        region: GroupId,
-    },
-    /// A newer description of the region, or of one that overlaps it, is known (M8).
-    #[error("region {region} is outdated: {what}")]
-    StaleRegion {
-        /// Its id.
-        region: GroupId,
-        /// What is newer.
-        what: String,
-    },
-    /// Settings that make no sense together.
-    #[error("{what}")]
-    BadSettings {
-        /// One sentence that names the value.
-        what: String,
-    },
-    /// A count or id out of range.
-    #[error("{what}")]
-    OutOfRange {
-        /// One sentence that names the value.
-        what: String,
-    },
-}
-
-fn encode_ids(ids: impl ExactSizeIterator<Item = u64>, out: &mut Writer) {
-    out.count(ids.len());
-    for id in ids {
-        out.u64(id);
-    }
-}
-
-fn decode_ids(from: &mut Reader<'_>) -> Result<Vec<u64>, DecodeError> {
-    let mut ids = Vec::new();
-    for _ in 0..from.count("ids")? {
-        ids.push(from.u64("id")?);
-    }
-    Ok(ids)
-}
-
-fn encode_starts(starts: &Starts, out: &mut Writer) {
-    out.count(starts.iter().count());
-    for start in starts.iter() {
+fn encode_starts(starts: &Starts, out: &mut Encoder) {
+    out.list(starts.iter(), |out, start| {
         out.u64(start.number);
         out.u64(start.process);
-    }
-}
-
-fn decode_starts(from: &mut Reader<'_>) -> Result<Starts, DecodeError> {
-    let starts = (0..from.count("starts")?).map(|_| {
-        Ok(Start {
-            number: from.u64("start number")?,
-            process: from.u64("process")?,
-        })
     });
-    starts.collect()
 }
 
-fn encode_regions(regions: &[Region], out: &mut Writer) {
-    out.count(regions.len());
-    for region in regions {
-        encode_region(region, out);
-    }
-}
-
-fn decode_regions(from: &mut Reader<'_>) -> Result<Vec<Region>, DecodeError> {
-    let mut regions = Vec::new();
-    for _ in 0..from.count("regions")? {
-        regions.push(decode_region(from)?);
-    }
-    Ok(regions)
+fn decode_starts(from: &mut Decoder<'_>) -> Result<Starts, FormatError> {
+    from.list(|from| {
+        Ok(Start {
+            number: from.u64()?,
+            process: from.u64()?,
+        })
+    })
 }

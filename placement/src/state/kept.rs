@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tinykv_keys::{Bounds, RoutingKey};
-use tinykv_replica::Region;
+use tinykv_replica::{Decoder, Encoder, FormatError, Region};
 
-use super::codec::{DecodeError, Reader, Writer};
 use super::{Refusal, Reply, RowChange, State};
 
 /// The first cluster version whose members know them.
@@ -54,17 +53,12 @@ impl KeptPrefixes {
         edge.map(Bytes::from).ok_or(prefix)
     }
 
-    pub(super) fn encode(&self, out: &mut Writer) {
-        out.count(self.0.len());
-        for prefix in &self.0 {
-            out.bytes(prefix);
-        }
+    pub(super) fn encode(&self, out: &mut Encoder) {
+        out.list(&self.0, Encoder::bytes);
     }
 
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<KeptPrefixes, DecodeError> {
-        let count = from.count("kept prefixes")?;
-        let prefixes = (0..count).map(|_| from.bytes("prefix"));
-        prefixes.collect::<Result<_, _>>().map(KeptPrefixes)
+    pub(super) fn decode(from: &mut Decoder<'_>) -> Result<KeptPrefixes, FormatError> {
+        from.list(Decoder::bytes).map(KeptPrefixes)
     }
 }
 

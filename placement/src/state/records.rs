@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use tinykv_node::identity::Start;
-use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
+use tinykv_raft::PeerId;
+use tinykv_replica::{Decoder, Encoder, FormatError, StoreId};
 
 use super::Refusal;
-use super::codec::{DecodeError, Reader, Writer, unknown};
 
 /// A store as the group knows it for good.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,36 +101,30 @@ impl StoreRecord {
     }
 
     /// All but the process, which the first cluster version does not know.
-    pub(crate) fn encode(&self, out: &mut Writer) {
+    pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u64(self.id.0);
-        out.text(&self.address);
-        out.text(&self.peer_address);
-        out.text(&self.status_address);
-        out.text(&self.version);
+        out.bytes(&self.address);
+        out.bytes(&self.peer_address);
+        out.bytes(&self.status_address);
+        out.bytes(&self.version);
         encode_labels(&self.labels, out);
         out.u64(self.incarnation);
         out.u64(self.start_number);
         out.u8(self.life.number());
     }
 
-    pub(crate) fn decode(from: &mut Reader<'_>) -> Result<StoreRecord, DecodeError> {
-        let id = StoreId(from.u64("store id")?);
-        let address = from.text("store address")?;
-        let peer_address = from.text("store peer address")?;
-        let status_address = from.text("store status address")?;
-        let version = from.text("store version")?;
-        let labels = decode_labels(from)?;
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<StoreRecord, FormatError> {
         Ok(StoreRecord {
-            id,
-            address,
-            peer_address,
-            status_address,
-            version,
-            labels,
-            incarnation: from.u64("store incarnation")?,
-            start_number: from.u64("store start number")?,
+            id: StoreId(from.u64()?),
+            address: from.text()?,
+            peer_address: from.text()?,
+            status_address: from.text()?,
+            version: from.text()?,
+            labels: decode_labels(from)?,
+            incarnation: from.u64()?,
+            start_number: from.u64()?,
             process: 0,
-            life: StoreLife::from_number(from.u8("store life")?)?,
+            life: StoreLife::decode(from)?,
         })
     }
 }
@@ -145,12 +138,12 @@ impl StoreLife {
         }
     }
 
-    pub(crate) fn from_number(number: u8) -> Result<StoreLife, DecodeError> {
-        match number {
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<StoreLife, FormatError> {
+        match from.u8()? {
             0 => Ok(StoreLife::Serving),
             1 => Ok(StoreLife::Leaving),
             2 => Ok(StoreLife::Tombstone),
-            other => Err(unknown("store life", other)),
+            _ => Err(from.error("unknown life of a store")),
         }
     }
 }
@@ -178,100 +171,35 @@ impl MemberRecord {
     }
 
     /// All but the process, which the first cluster version does not know.
-    pub(crate) fn encode(&self, out: &mut Writer) {
+    pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u64(self.id.0);
-        out.text(&self.name);
-        out.text(&self.url);
+        out.bytes(&self.name);
+        out.bytes(&self.url);
         out.u64(self.incarnation);
         out.u64(self.start_number);
     }
 
-    pub(crate) fn decode(from: &mut Reader<'_>) -> Result<MemberRecord, DecodeError> {
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<MemberRecord, FormatError> {
         Ok(MemberRecord {
-            id: PeerId(from.u64("member id")?),
-            name: from.text("member name")?,
-            url: from.text("member url")?,
-            incarnation: from.u64("member incarnation")?,
-            start_number: from.u64("member start number")?,
+            id: PeerId(from.u64()?),
+            name: from.text()?,
+            url: from.text()?,
+            incarnation: from.u64()?,
+            start_number: from.u64()?,
             process: 0,
         })
     }
 }
 
-pub(crate) fn encode_labels(labels: &BTreeMap<String, String>, out: &mut Writer) {
-    out.count(labels.len());
-    for (key, value) in labels {
-        out.text(key);
-        out.text(value);
-    }
+pub(crate) fn encode_labels(labels: &BTreeMap<String, String>, out: &mut Encoder) {
+    out.list(labels, |out, (key, value)| {
+        out.bytes(key);
+        out.bytes(value);
+    });
 }
 
 pub(crate) fn decode_labels(
-    from: &mut Reader<'_>,
-) -> Result<BTreeMap<String, String>, DecodeError> {
-    let mut labels = BTreeMap::new();
-    for _ in 0..from.count("store labels")? {
-        labels.insert(from.text("label key")?, from.text("label value")?);
-    }
-    Ok(labels)
-}
-
-pub(crate) fn encode_region(region: &Region, out: &mut Writer) {
-    out.u64(region.id.0);
-    out.bytes(&region.start);
-    out.bytes(&region.end);
-    out.u64(region.epoch.conf_ver);
-    out.u64(region.epoch.version);
-    out.count(region.peers.len());
-    for peer in &region.peers {
-        out.u64(peer.id.0);
-        out.u64(peer.store.0);
-        out.u8(role_number(peer.role));
-    }
-}
-
-pub(crate) fn decode_region(from: &mut Reader<'_>) -> Result<Region, DecodeError> {
-    let id = GroupId(from.u64("region id")?);
-    let start = from.bytes("region start")?;
-    let end = from.bytes("region end")?;
-    let epoch = RegionEpoch {
-        conf_ver: from.u64("region conf_ver")?,
-        version: from.u64("region version")?,
-    };
-    let mut peers = Vec::new();
-    for _ in 0..from.count("region peers")? {
-        peers.push(Peer {
-            id: PeerId(from.u64("peer id")?),
-            store: StoreId(from.u64("peer store")?),
-            role: role_from_number(from.u8("peer role")?)?,
-        });
-    }
-    Ok(Region {
-        id,
-        start,
-        end,
-        epoch,
-        peers,
-    })
-}
-
-fn role_number(role: PeerRole) -> u8 {
-    match role {
-        PeerRole::Voter => 0,
-        PeerRole::Learner => 1,
-        PeerRole::IncomingVoter => 2,
-        PeerRole::DemotingVoter => 3,
-        PeerRole::LeavingVoter => 4,
-    }
-}
-
-fn role_from_number(number: u8) -> Result<PeerRole, DecodeError> {
-    match number {
-        0 => Ok(PeerRole::Voter),
-        1 => Ok(PeerRole::Learner),
-        2 => Ok(PeerRole::IncomingVoter),
-        3 => Ok(PeerRole::DemotingVoter),
-        4 => Ok(PeerRole::LeavingVoter),
-        other => Err(unknown("peer role", other)),
-    }
+    from: &mut Decoder<'_>,
+) -> Result<BTreeMap<String, String>, FormatError> {
+    from.list(|from| Ok((from.text()?, from.text()?)))
 }

@@ -14,7 +14,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
-use super::command::Refusal;
+use super::Refusal;
 
 /// The regions as last reported, by id and by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,10 +2,12 @@
 //!
 //! | key | value |
 //! | --- | --- |
+//! | `a` | users, roles and grants; no row: none |
 //! | `c` | cluster id, next id, timestamp bound, bootstrapped |
 //! | `e` + store id | a store that is to lead nothing: its id |
 //! | `f` + store id | a store that was forgotten: its id |
 //! | `g` | settings |
+//! | `h` | how far back transactional keys can be read; no row: to the beginning |
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
 //! | `m` + member id | a member |
 //! | `r` + region id | a region |
@@ -17,21 +19,25 @@
 
 use bytes::Bytes;
 use thiserror::Error;
+use tinykv_access::Policy;
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Region, StoreId};
+use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
-use super::codec::{DecodeError, Reader, Writer};
+use super::access::decode_policy;
+use super::history::History;
 use super::kept::KeptPrefixes;
-use super::records::{MemberRecord, StoreRecord, decode_region, encode_region};
+use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
 use super::{FIRST_ID, State};
 
 const VERSION: u8 = 1;
 
+const ACCESS: u8 = b'a';
 const CLUSTER: u8 = b'c';
 const EVICTED: u8 = b'e';
 const FORGOTTEN: u8 = b'f';
 const SETTINGS: u8 = b'g';
+const HISTORY: u8 = b'h';
 const KEPT_PREFIXES: u8 = b'k';
 const MEMBER: u8 = b'm';
 const REGION: u8 = b'r';
@@ -60,6 +66,20 @@ pub enum RowChange {
     },
 }
 
+/// Why bytes could not be read as a command or a row.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum DecodeError {
+    /// They are cut off, or of a later format.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// A setting that is unknown here, or has a value that it cannot have here.
+    #[error("{what}")]
+    Setting {
+        /// One sentence that names it.
+        what: String,
+    },
+}
+
 /// Rows that do not make a state. The data is damaged or from a later release; the process stops.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("row {key:02x?} of the placement state cannot be read: {cause}")]
@@ -77,6 +97,14 @@ impl RowChange {
 
     pub(super) fn put_kept_prefixes(kept: &KeptPrefixes) -> RowChange {
         put(KEPT_PREFIXES, None, |out| kept.encode(out))
+    }
+
+    pub(super) fn put_history(history: &History) -> RowChange {
+        put(HISTORY, None, |out| history.encode(out))
+    }
+
+    pub(super) fn put_policy(policy: &Policy) -> RowChange {
+        put(ACCESS, None, |out| out.bytes(policy.encode()))
     }
 
     pub(super) fn put_version(version: u32) -> RowChange {
@@ -104,7 +132,7 @@ impl RowChange {
     }
 
     pub(super) fn put_region(region: &Region) -> RowChange {
-        put(REGION, Some(region.id.0), |out| encode_region(region, out))
+        put(REGION, Some(region.id.0), |out| out.region(region))
     }
 
     pub(super) fn put_store(store: &StoreRecord) -> RowChange {
@@ -164,29 +192,28 @@ impl State {
     }
 
     fn restore_row(&mut self, row: &Row) -> Result<(), DecodeError> {
-        let mut from = Reader::new(&row.value);
-        let kind = from.open(VERSION, "row")?;
+        let mut from = Decoder::new(&row.value, VERSION, "row")?;
+        let kind = from.u8()?;
         if row.key.first() != Some(&kind) {
-            return Err(DecodeError::Unknown {
-                field: "row kind",
-                value: u64::from(kind),
-            });
+            return Err(from.error("the key is that of another kind of row").into());
         }
         match kind {
             CLUSTER => {
-                self.cluster_id = from.u64("cluster id")?;
-                self.next_id = from.u64("next id")?.max(FIRST_ID);
-                self.timestamp_bound_ms = from.u64("timestamp bound")?;
-                self.bootstrapped = from.u8("bootstrapped")? != 0;
+                self.cluster_id = from.u64()?;
+                self.next_id = from.u64()?.max(FIRST_ID);
+                self.timestamp_bound_ms = from.u64()?;
+                self.bootstrapped = from.u8()? != 0;
             }
             EVICTED => {
-                self.evicted.insert(StoreId(from.u64("store id")?));
+                self.evicted.insert(StoreId(from.u64()?));
             }
             FORGOTTEN => {
-                self.forgotten.insert(StoreId(from.u64("store id")?));
+                self.forgotten.insert(StoreId(from.u64()?));
             }
-            CLUSTER_VERSION => self.cluster_version = from.u32("cluster version")?,
+            CLUSTER_VERSION => self.cluster_version = from.u32()?,
+            ACCESS => self.policy = decode_policy(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
+            HISTORY => self.history = History::decode(&mut from)?,
             KEPT_PREFIXES => self.kept_prefixes = KeptPrefixes::decode(&mut from)?,
             MEMBER => {
                 let mut member = MemberRecord::decode(&mut from)?;
@@ -199,36 +226,31 @@ impl State {
                 self.removed_members.insert(member.id, member);
             }
             REGION => {
-                self.routes.insert(decode_region(&mut from)?);
+                self.routes.insert(from.region()?);
             }
             STORE => {
                 let mut store = StoreRecord::decode(&mut from)?;
                 store.process = process(&mut from)?;
                 self.stores.insert(store.id, store);
             }
-            other => {
-                return Err(DecodeError::Unknown {
-                    field: "row kind",
-                    value: u64::from(other),
-                });
-            }
+            _ => return Err(from.error("unknown kind of row").into()),
         }
-        from.finish()
+        Ok(from.end()?)
     }
 }
 
 /// The process of a store or member stands behind its record, if it is known: only from cluster version
 /// 2 on.
-fn put_process(process: u64, out: &mut Writer) {
+fn put_process(process: u64, out: &mut Encoder) {
     if process != 0 {
         out.u64(process);
     }
 }
 
-fn process(from: &mut Reader<'_>) -> Result<u64, DecodeError> {
+fn process(from: &mut Decoder<'_>) -> Result<u64, FormatError> {
     match from.is_at_end() {
         true => Ok(0),
-        false => from.u64("process"),
+        false => from.u64(),
     }
 }
 
@@ -240,8 +262,9 @@ fn key(kind: u8, id: Option<u64>) -> Bytes {
     Bytes::from(key)
 }
 
-fn put(kind: u8, id: Option<u64>, encode: impl FnOnce(&mut Writer)) -> RowChange {
-    let mut out = Writer::new(VERSION, kind);
+fn put(kind: u8, id: Option<u64>, encode: impl FnOnce(&mut Encoder)) -> RowChange {
+    let mut out = Encoder::new(VERSION);
+    out.u8(kind);
     encode(&mut out);
     RowChange::Put(Row {
         key: key(kind, id),

@@ -3,8 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::codec::{DecodeError, Reader, Writer};
+use tinykv_replica::{Decoder, Encoder};
+
 use super::levels::{self, Level, Levels};
+use super::rows::DecodeError;
 
 /// How often a store sends its heartbeat; told to it in every reply. Milliseconds.
 pub const STORE_HEARTBEAT_INTERVAL_MS: u32 = 1_000;
@@ -55,6 +57,8 @@ pub struct Settings {
     /// For so long after a split, and after a member began to lead placement, a region is not
     /// merged unless by hand. Milliseconds.
     pub split_merge_interval_ms: u64,
+    /// How long transactional keys can be read as they were. Milliseconds.
+    pub gc_life_ms: u64,
 }
 
 impl Default for Settings {
@@ -77,6 +81,7 @@ impl Default for Settings {
             merged_mib_max: 64,
             hot_limit: 4,
             split_merge_interval_ms: 60 * 60 * 1_000,
+            gc_life_ms: 10 * 60 * 1_000,
         }
     }
 }
@@ -158,7 +163,7 @@ impl Place<'_> {
 
 impl Settings {
     /// All settings by name, in the order in which they are shown.
-    pub const NAMES: [&str; 17] = [
+    pub const NAMES: [&str; 18] = [
         "replica_count",
         "disconnected_after_ms",
         "down_after_ms",
@@ -176,6 +181,7 @@ impl Settings {
         "merged_mib_max",
         "split_merge_interval_ms",
         "hot_limit",
+        "gc_life_ms",
     ];
 
     /// So many of them have fixed places in an encoding. The others follow by name, so that a
@@ -203,6 +209,7 @@ impl Settings {
             "merge_keys_max" => Place::Count(&mut self.merge_keys_max, 1..=u32::MAX),
             "merged_mib_max" => Place::Count(&mut self.merged_mib_max, 1..=MIB_MAX),
             "hot_limit" => Place::Count(&mut self.hot_limit, 0..=COUNT_MAX),
+            "gc_life_ms" => Place::Millis(&mut self.gc_life_ms, 1_000..=MILLIS_MAX),
             "split_merge_interval_ms" => {
                 Place::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
             }
@@ -311,7 +318,7 @@ impl Settings {
         Duration::from_millis(self.split_merge_interval_ms)
     }
 
-    pub(crate) fn encode(&self, out: &mut Writer) {
+    pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u32(self.replica_count);
         out.u64(self.disconnected_after_ms);
         out.u64(self.down_after_ms);
@@ -319,27 +326,30 @@ impl Settings {
         out.u32(self.leader_difference_max);
         out.u32(self.transfers_max);
         out.u32(self.additions_per_store_max);
-        let later = self.list().split_off(Settings::FIXED);
-        out.count(later.len());
-        for (name, value) in later {
-            out.text(name);
-            out.text(&value);
-        }
+        let mut later = self.list().split_off(Settings::FIXED);
+        // Releases that do not know it can read the others until it is changed.
+        later.retain(|(name, _)| {
+            *name != "gc_life_ms" || self.gc_life_ms != Settings::default().gc_life_ms
+        });
+        out.list(later, |out, (name, value)| {
+            out.bytes(name);
+            out.bytes(value);
+        });
     }
 
-    pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Settings, DecodeError> {
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<Settings, DecodeError> {
         let mut settings = Settings {
-            replica_count: from.u32("replica count")?,
-            disconnected_after_ms: from.u64("disconnected_after_ms")?,
-            down_after_ms: from.u64("down_after_ms")?,
-            leader_settle_ms: from.u64("leader_settle_ms")?,
-            leader_difference_max: from.u32("leader_difference_max")?,
-            transfers_max: from.u32("transfers_max")?,
-            additions_per_store_max: from.u32("additions_per_store_max")?,
+            replica_count: from.u32()?,
+            disconnected_after_ms: from.u64()?,
+            down_after_ms: from.u64()?,
+            leader_settle_ms: from.u64()?,
+            leader_difference_max: from.u32()?,
+            transfers_max: from.u32()?,
+            additions_per_store_max: from.u32()?,
             ..Settings::default()
         };
-        for _ in 0..from.count("settings")? {
-            let (name, value) = (from.text("setting name")?, from.text("setting")?);
+        for _ in 0..from.u32()? {
+            let (name, value) = (from.text()?, from.text()?);
             let set = settings.set(&name, &value);
             set.map_err(|what| DecodeError::Setting { what })?;
         }

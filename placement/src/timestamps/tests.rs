@@ -60,35 +60,35 @@ fn the_bound_is_never_reached() {
 
 /// What happens to a group of oracles over one persisted bound.
 #[derive(Clone, Copy, Debug)]
-enum Happening {
+enum Event {
     Draw { count: u32, clock_ms: u64 },
     Persist { clock_ms: u64 },
     FailOver { to: usize, clock_ms: u64 },
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn event() -> impl Strategy<Value = Event> {
     let clock = 0..20_000_u64;
     prop_oneof![
         4 => (1..=BATCH_MAX, clock.clone())
-            .prop_map(|(count, clock_ms)| Happening::Draw { count, clock_ms }),
-        2 => clock.clone().prop_map(|clock_ms| Happening::Persist { clock_ms }),
+            .prop_map(|(count, clock_ms)| Event::Draw { count, clock_ms }),
+        2 => clock.clone().prop_map(|clock_ms| Event::Persist { clock_ms }),
         1 => (0..3_usize, clock)
-            .prop_map(|(to, clock_ms)| Happening::FailOver { to, clock_ms }),
+            .prop_map(|(to, clock_ms)| Event::FailOver { to, clock_ms }),
     ]
 }
 
 proptest! {
     /// M9: whatever the clocks say and whoever leads, each batch lies above all before it.
     #[test]
-    fn timestamps_strictly_increase(happenings in prop::collection::vec(happening(), 1..200)) {
+    fn timestamps_strictly_increase(events in prop::collection::vec(event(), 1..200)) {
         let mut members = vec![Oracle::default(); 3];
         let mut bound_ms = 0_u64;
         let mut leader = 0_usize;
         let mut term = 0_u64;
         let mut largest = 0_u64;
-        for happening in happenings {
-            match happening {
-                Happening::FailOver { to, clock_ms } => {
+        for event in events {
+            match event {
+                Event::FailOver { to, clock_ms } => {
                     members[leader].end();
                     leader = to;
                     term += 1;
@@ -96,13 +96,13 @@ proptest! {
                     bound_ms = bound_ms.max(Oracle::first_bound(found, clock_ms));
                     members[leader].begin(term, found, clock_ms, bound_ms);
                 }
-                Happening::Persist { clock_ms } => {
+                Event::Persist { clock_ms } => {
                     if let Some((of_term, wanted)) = members[leader].wanted_bound(clock_ms) {
                         bound_ms = bound_ms.max(wanted);
                         members[leader].raise_bound(of_term, wanted);
                     }
                 }
-                Happening::Draw { count, clock_ms } => {
+                Event::Draw { count, clock_ms } => {
                     if let Draw::Drawn { last, term: of_term } = members[leader].draw(count, clock_ms) {
                         prop_assert_eq!(of_term, term);
                         prop_assert!(last.physical_ms < bound_ms);

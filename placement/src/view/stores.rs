@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
 
+use super::ClusterView;
 use super::allowance::Allowance;
 use super::reach::Unreached;
 use crate::state::{Settings, StoreLife, StoreRecord};
@@ -36,6 +37,29 @@ pub struct StoreView {
     pub allowance: Allowance,
 }
 
+/// How long a new leader waits for what stores say of their readers.
+const READERS_TOLD_TIME_MAX: Duration = Duration::from_secs(30);
+
+impl ClusterView {
+    /// The earliest time in milliseconds as of which a store reads transactional keys; the end of time if there is no
+    /// such reader, and `None` while a store may not have told yet.
+    pub fn read_from_ms(&self, now: Duration) -> Option<u64> {
+        let may_tell = |store: &&StoreView| {
+            let silent = now.saturating_sub(store.known_since);
+            let is_new = store.heard_at.is_none() && silent < READERS_TOLD_TIME_MAX;
+            is_new && store.record.life != StoreLife::Tombstone
+        };
+        if self.stores.values().any(|store| may_tell(&store)) {
+            return None;
+        }
+        let told = self
+            .stores
+            .values()
+            .filter_map(|store| store.stats.read_from_ms);
+        Some(told.min().unwrap_or(u64::MAX))
+    }
+}
+
 /// What a store says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
@@ -55,6 +79,8 @@ pub struct StoreStats {
     pub damaged_regions: Vec<u64>,
     /// How slow it is for those who wait for it: 1 fine, 100 stuck, 0 if it does not tell.
     pub slow_score: u64,
+    /// Transactional keys are read there as they were at this time in milliseconds, long ago.
+    pub read_from_ms: Option<u64>,
     /// From where on it splits regions by itself.
     pub splits: SplitThresholds,
     /// Stores that it has peers with and cannot reach.

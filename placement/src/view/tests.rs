@@ -251,3 +251,19 @@ fn a_store_that_is_not_heard_again_is_disconnected_and_then_down() {
         .expect("not stale");
     assert_eq!(state(&view, 108), StoreState::Up, "placement hears it");
 }
+
+#[test]
+fn the_past_is_held_by_readers_of_any_store() {
+    let mut view = view();
+    let from = |view: &ClusterView, seconds| view.read_from_ms(seconds * SECOND);
+    assert_eq!(from(&view, 110), None, "the stores may have readers");
+    assert_eq!(from(&view, 140), Some(u64::MAX), "they are silent");
+    for (id, read_from_ms) in [(1, None), (2, Some(700)), (3, Some(500))] {
+        let stats = StoreStats {
+            read_from_ms,
+            ..StoreStats::default()
+        };
+        view.on_store_heartbeat(StoreId(id), stats, &Settings::default(), 105 * SECOND);
+    }
+    assert_eq!(from(&view, 110), Some(500));
+}

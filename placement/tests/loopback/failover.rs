@@ -160,7 +160,7 @@ async fn leaders_killed_under_load_lose_and_repeat_nothing() {
         stopped: AtomicBool::new(false),
         answers: watch::Sender::new(0),
     };
-    let trouble = async {
+    let faults = async {
         for round in 0..3_u8 {
             let mut answers = load.answers.subscribe();
             let enough = *answers.borrow() + 20;
@@ -186,7 +186,7 @@ async fn leaders_killed_under_load_lose_and_repeat_nothing() {
     let ids = async { tokio::join!(load.ids(), load.ids()) };
     let timestamps = async { tokio::join!(load.timestamps(), load.timestamps()) };
     let routes = async { tokio::join!(load.routes(&regions), load.routes(&regions)) };
-    let ((), ids, timestamps, _) = tokio::join!(trouble, ids, timestamps, routes);
+    let ((), ids, timestamps, _) = tokio::join!(faults, ids, timestamps, routes);
     // Each asker waits for an answer before it asks again: what it sees only grows.
     for seen in [&timestamps.0, &timestamps.1, &ids.0, &ids.1] {
         assert!(seen.is_sorted());

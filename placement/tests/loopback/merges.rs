@@ -1,4 +1,4 @@
-//! Merges: from the wish to the order, and to a route that is gone for good.
+//! Merges: from the request to the order, and to a route that is gone for good.
 
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::ErrorType;
@@ -59,8 +59,8 @@ async fn a_merge_by_hand_is_ordered_and_the_source_is_gone_for_good() {
     assert_eq!(target.as_ref(), Some(left), "as it is stored");
 
     // Both are busy.
-    for (asked, wish) in [(left, into(source)), (&parts[2], into(source))] {
-        let (kind, sentence) = hand.refused(asked.id, wish).await;
+    for (asked, request) in [(left, into(source)), (&parts[2], into(source))] {
+        let (kind, sentence) = hand.refused(asked.id, request).await;
         assert_eq!(kind, ErrorType::DuplicatedEntry);
         let operator = format!("operator {} (merge, manual)", begun.id);
         assert!(sentence.contains(&operator), "{sentence}");

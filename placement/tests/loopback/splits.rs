@@ -1,4 +1,4 @@
-//! Splits: ids before, routes after; and operators by hand, from the wish to the outcome.
+//! Splits: ids before, routes after; and operators by hand, from the request to the outcome.
 
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::{self, ErrorType};
@@ -237,7 +237,7 @@ async fn a_split_by_hand_is_ordered_carried_out_and_told() {
     let parent = &regions[0];
     let mut link = Link::open(&store, parent, 5).await;
     let mut hand = Hand::new(&placement).await;
-    // The wish may come before the heartbeat that names the leader; it waits.
+    // The request may come before the heartbeat that names the leader; it waits.
     let begun = hand.begin(parent.id, at_keys(&[b"g"])).await;
     assert_eq!(
         (begun.kind.as_str(), begun.rule.as_str()),
@@ -340,7 +340,7 @@ async fn a_kept_prefix_is_not_parted() {
 }
 
 #[tokio::test]
-async fn wishes_that_do_not_fit_are_refused_in_one_sentence() {
+async fn requests_that_do_not_fit_are_refused_in_one_sentence() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, regions) = placement.bootstrap().await;

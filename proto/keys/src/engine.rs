@@ -6,15 +6,25 @@
 //!
 //! | first byte | then |
 //! | --- | --- |
+//! | `b` | a transactional key and a transaction: the long value that this one wrote |
+//! | `g` | a transactional key and a transaction: its long value has been replaced |
+//! | `h` | kept free, for a history of raw keys |
 //! | `k` | a raw key under the prefix of its keyspace |
 //! | `l` | a transactional key: its lock |
 //! | `m` | region id (8 bytes, big-endian, 0 for the store itself), what it is (1 byte) |
+//! | `p` | a raw key without keyspace: its lock |
+//! | `q` | a raw key without keyspace: the record of the transaction whose primary key it is |
 //! | `r` | a raw key without keyspace |
-//! | `v` | a transactional key, encoded; start timestamp, inverted (8 bytes, big-endian): a value |
-//! | `w` | a transactional key, encoded; commit timestamp, inverted: a write record |
+//! | `v` | a transactional key: its newest committed version |
+//! | `w` | a transactional key and a transaction: what became of this one there |
 //!
-//! Keys of versions are encoded because the timestamp behind them needs an end that sorts; newer
-//! versions come first. Transactional keys stand under the prefix of their keyspace, if any.
+//! "A key and a transaction" is the key, encoded, and the transaction's start timestamp, inverted (8
+//! bytes, big-endian). The key is encoded because what stands behind it needs an end that sorts;
+//! younger transactions come first. Transactional keys stand under the prefix of their keyspace, if
+//! any, so a key `x\0\0\0k` without keyspace is the key `k` of keyspace 0.
+//!
+//! What a decision about a key and a transaction needs stands at keys that can be named beforehand:
+//! the lock, the newest version, and what became of the transaction. No decision has to search.
 
 use crate::bounds::{Asker, Bounds, OwnedBounds};
 use crate::memcomparable;
@@ -24,39 +34,55 @@ use crate::routing::RoutingKey;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
+    /// A long value of a transactional key.
+    Body = b'b',
+    /// Until when a long value was the newest.
+    Gone = b'g',
     /// Raw data of a keyspace.
     KeyspaceRaw = b'k',
     /// The lock of a transactional key.
     Lock = b'l',
     /// What the store itself remembers.
     Meta = b'm',
+    /// The lock of a raw key without keyspace.
+    RawLock = b'p',
+    /// The record that decides a transaction on raw keys of several regions.
+    RawRecord = b'q',
     /// Raw data without keyspace.
     Raw = b'r',
-    /// A version of a transactional key's value.
-    Value = b'v',
-    /// The record of a commit or roll-back.
-    Write = b'w',
+    /// The newest committed version of a transactional key.
+    Newest = b'v',
+    /// What became of a transaction on a key, if the newest version does not say it.
+    Past = b'w',
 }
 
 impl Kind {
     /// Kinds that hold the data of regions, in the order of their ranges.
-    pub const DATA: [Kind; 5] = [
+    pub const DATA: [Kind; 9] = [
+        Kind::Body,
+        Kind::Gone,
         Kind::KeyspaceRaw,
         Kind::Lock,
+        Kind::RawLock,
+        Kind::RawRecord,
         Kind::Raw,
-        Kind::Value,
-        Kind::Write,
+        Kind::Newest,
+        Kind::Past,
     ];
 
     /// The kind of an engine key; `None` if there is no such kind, or the key is empty.
     pub fn of(engine_key: &[u8]) -> Option<Kind> {
         match engine_key.first()? {
+            b'b' => Some(Kind::Body),
+            b'g' => Some(Kind::Gone),
             b'k' => Some(Kind::KeyspaceRaw),
             b'l' => Some(Kind::Lock),
             b'm' => Some(Kind::Meta),
+            b'p' => Some(Kind::RawLock),
+            b'q' => Some(Kind::RawRecord),
             b'r' => Some(Kind::Raw),
-            b'v' => Some(Kind::Value),
-            b'w' => Some(Kind::Write),
+            b'v' => Some(Kind::Newest),
+            b'w' => Some(Kind::Past),
             _ => None,
         }
     }
@@ -92,6 +118,16 @@ pub fn raw(key: &[u8]) -> Vec<u8> {
     tagged(Kind::Raw, key)
 }
 
+/// Where the lock of a raw key stands.
+pub fn raw_lock(key: &[u8]) -> Vec<u8> {
+    tagged(Kind::RawLock, key)
+}
+
+/// Where the record of the transaction stands that has this raw key as its primary.
+pub fn raw_record(key: &[u8]) -> Vec<u8> {
+    tagged(Kind::RawRecord, key)
+}
+
 /// Where a raw key stands that carries the prefix of its keyspace.
 pub fn keyspace_raw(prefixed_key: &[u8]) -> Vec<u8> {
     tagged(Kind::KeyspaceRaw, prefixed_key)
@@ -102,36 +138,58 @@ pub fn lock(user_key: &[u8]) -> Vec<u8> {
     tagged(Kind::Lock, user_key)
 }
 
-/// Where a version of a transactional key's value stands.
-pub fn value(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    versioned(Kind::Value, user_key, start_timestamp)
+/// Where the newest committed version of a transactional key stands.
+pub fn newest(user_key: &[u8]) -> Vec<u8> {
+    tagged(Kind::Newest, user_key)
 }
 
-/// Where the record of a commit or roll-back stands.
-pub fn write(user_key: &[u8], commit_timestamp: u64) -> Vec<u8> {
-    versioned(Kind::Write, user_key, commit_timestamp)
+/// Where it stands what became of a transaction on a key.
+pub fn past(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Past, user_key, start_timestamp)
 }
 
-/// The user key of raw data, with or without keyspace, or of a lock; `None` for other kinds.
+/// Where the long value stands that a transaction wrote.
+pub fn body(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Body, user_key, start_timestamp)
+}
+
+/// Where it stands until when a transaction's long value was the newest.
+pub fn gone(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Gone, user_key, start_timestamp)
+}
+
+/// The user key of raw data, with or without keyspace, of a lock or of a newest version; `None` for
+/// other kinds.
 pub fn user_key(engine_key: &[u8]) -> Option<&[u8]> {
     match Kind::of(engine_key)? {
-        Kind::Raw | Kind::KeyspaceRaw | Kind::Lock => Some(&engine_key[1..]),
-        Kind::Meta | Kind::Value | Kind::Write => None,
+        Kind::Raw
+        | Kind::RawLock
+        | Kind::RawRecord
+        | Kind::KeyspaceRaw
+        | Kind::Lock
+        | Kind::Newest => Some(&engine_key[1..]),
+        Kind::Meta | Kind::Past | Kind::Body | Kind::Gone => None,
     }
 }
 
-/// The user key and timestamp of a value or write record; `None` for other kinds and for bytes
-/// that are not one.
-pub fn user_key_and_timestamp(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
+/// The user key and the start timestamp of what stands by transaction; `None` for other kinds and
+/// for bytes that are not one.
+pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
     match Kind::of(engine_key)? {
-        Kind::Value | Kind::Write => {
+        Kind::Past | Kind::Body | Kind::Gone => {
             let (encoding, timestamp) = engine_key[1..].split_last_chunk::<8>()?;
             Some((
                 memcomparable::decode(encoding)?,
                 !u64::from_be_bytes(*timestamp),
             ))
         }
-        Kind::KeyspaceRaw | Kind::Lock | Kind::Meta | Kind::Raw => None,
+        Kind::KeyspaceRaw
+        | Kind::Lock
+        | Kind::Meta
+        | Kind::Newest
+        | Kind::Raw
+        | Kind::RawLock
+        | Kind::RawRecord => None,
     }
 }
 
@@ -176,9 +234,9 @@ pub fn region_meta_range(region_id: u64) -> EngineRange {
 pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     let seen = match kind {
         Kind::Meta => return None,
-        Kind::Raw => bounds.seen_by(Asker::Raw)?,
-        Kind::Value | Kind::Write => bounds.seen_by(Asker::Encoded)?,
-        Kind::KeyspaceRaw | Kind::Lock => {
+        Kind::Raw | Kind::RawLock | Kind::RawRecord => bounds.seen_by(Asker::Raw)?,
+        Kind::Past | Kind::Body | Kind::Gone => bounds.seen_by(Asker::Encoded)?,
+        Kind::KeyspaceRaw | Kind::Lock | Kind::Newest => {
             let OwnedBounds { start, end } = bounds.seen_by(Asker::Encoded)?;
             OwnedBounds {
                 start: decode_bound(&start),
@@ -205,16 +263,16 @@ pub fn region_ranges(bounds: &Bounds<'_>) -> Vec<EngineRange> {
 }
 
 /// The boundary before the key that stands at an engine key: where a region is split so that this
-/// key is the first of the part above. All versions of a key stay together. `None` for keys that
+/// key is the first of the part above. Everything about a key stays together. `None` for keys that
 /// no region holds.
 pub fn boundary_before(engine_key: &[u8]) -> Option<RoutingKey> {
     let (kind, key) = (Kind::of(engine_key)?, engine_key.get(1..)?);
     match kind {
         Kind::Meta => None,
-        Kind::Raw => Some(RoutingKey::cut_before_raw(key)),
-        Kind::KeyspaceRaw | Kind::Lock => Some(RoutingKey::of_encoded(key)),
-        Kind::Value | Kind::Write => {
-            let (encoded, _timestamp) = key.split_last_chunk::<8>()?;
+        Kind::Raw | Kind::RawLock | Kind::RawRecord => Some(RoutingKey::cut_before_raw(key)),
+        Kind::KeyspaceRaw | Kind::Lock | Kind::Newest => Some(RoutingKey::of_encoded(key)),
+        Kind::Past | Kind::Body | Kind::Gone => {
+            let (encoded, _start) = key.split_last_chunk::<8>()?;
             memcomparable::is_encoding(encoded).then(|| RoutingKey::from_stored(encoded))
         }
     }
@@ -228,13 +286,13 @@ fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
     engine_key
 }
 
-/// An encoded key behind its kind, and an inverted timestamp.
-fn versioned(kind: Kind, user_key: &[u8], timestamp: u64) -> Vec<u8> {
+/// An encoded key behind its kind, and an inverted start timestamp.
+fn of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     let length = 1 + memcomparable::encoded_len(user_key.len()) + 8;
     let mut engine_key = Vec::with_capacity(length);
     engine_key.push(kind as u8);
     memcomparable::encode_into(user_key, &mut engine_key);
-    engine_key.extend_from_slice(&(!timestamp).to_be_bytes());
+    engine_key.extend_from_slice(&(!start_timestamp).to_be_bytes());
     engine_key
 }
 

@@ -202,8 +202,10 @@ proptest! {
             (Kind::Raw, engine::raw(&key)),
             (Kind::KeyspaceRaw, engine::keyspace_raw(&key)),
             (Kind::Lock, engine::lock(&key)),
-            (Kind::Value, engine::value(&key, 7)),
-            (Kind::Write, engine::write(&key, u64::MAX)),
+            (Kind::Newest, engine::newest(&key)),
+            (Kind::Past, engine::past(&key, u64::MAX)),
+            (Kind::Body, engine::body(&key, 0)),
+            (Kind::Gone, engine::gone(&key, 7)),
         ] {
             let held = holders(&|region| {
                 engine::region_range(kind, region).is_some_and(|range| range.contains(&at))
@@ -222,8 +224,10 @@ proptest! {
         let encoded = bounds.contains_encoded(&key);
         prop_assert_eq!(holds(engine::keyspace_raw(&key)), encoded);
         prop_assert_eq!(holds(engine::lock(&key)), encoded);
-        prop_assert_eq!(holds(engine::value(&key, 0)), encoded);
-        prop_assert_eq!(holds(engine::write(&key, 1 << 40)), encoded);
+        prop_assert_eq!(holds(engine::newest(&key)), encoded);
+        prop_assert_eq!(holds(engine::past(&key, 1 << 40)), encoded);
+        prop_assert_eq!(holds(engine::body(&key, 0)), encoded);
+        prop_assert_eq!(holds(engine::gone(&key, u64::MAX)), encoded);
         prop_assert!(!holds(engine::region_meta(1, engine::RegionMeta::Descriptor).to_vec()));
         for pair in ranges.windows(2) {
             prop_assert!(pair[0].end <= pair[1].start, "in order and disjoint");
@@ -258,8 +262,10 @@ proptest! {
         for at in [
             engine::keyspace_raw(&key),
             engine::lock(&key),
-            engine::value(&key, 7),
-            engine::write(&key, 8),
+            engine::newest(&key),
+            engine::past(&key, 7),
+            engine::body(&key, 8),
+            engine::gone(&key, 9),
         ] {
             let boundary = boundary(&at);
             let above = Bounds::new(&boundary, &[]);
@@ -269,10 +275,10 @@ proptest! {
     }
 
     #[test]
-    fn versions_come_back_newest_first(key in dense_bytes(), old in any::<u64>(), new in any::<u64>()) {
-        let at = engine::value(&key, old);
-        prop_assert_eq!(engine::user_key_and_timestamp(&at), Some((key.clone(), old)));
-        prop_assert_eq!(engine::value(&key, new).cmp(&at), old.cmp(&new));
+    fn transactions_of_a_key_come_back_youngest_first(key in dense_bytes(), old in any::<u64>(), new in any::<u64>()) {
+        let at = engine::past(&key, old);
+        prop_assert_eq!(engine::user_key_and_start(&at), Some((key.clone(), old)));
+        prop_assert_eq!(engine::past(&key, new).cmp(&at), old.cmp(&new));
         prop_assert_eq!(engine::user_key(&at), None);
         let raw = engine::raw(&key);
         prop_assert_eq!(engine::user_key(&raw), Some(&key[..]));
@@ -284,7 +290,7 @@ proptest! {
         if let Some((region, what)) = engine::parse_region_meta(&bytes) {
             prop_assert_eq!(&engine::region_meta(region, what)[..], &bytes[..]);
         }
-        let _any = (Kind::of(&bytes), engine::user_key(&bytes), engine::user_key_and_timestamp(&bytes));
+        let _any = (Kind::of(&bytes), engine::user_key(&bytes), engine::user_key_and_start(&bytes));
     }
 
     #[test]

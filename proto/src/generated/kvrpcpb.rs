@@ -17,12 +17,18 @@ pub struct Context {
     /// How urgent the request is.
     #[prost(enumeration = "CommandPri", tag = "6")]
     pub priority: i32,
+    /// What a read may see.
+    #[prost(enumeration = "IsolationLevel", tag = "7")]
+    pub isolation_level: i32,
     /// What is read should not displace what is cached.
     #[prost(bool, tag = "8")]
     pub not_fill_cache: bool,
     /// A follower may answer.
     #[prost(bool, tag = "12")]
     pub replica_read: bool,
+    /// Transactions whose locks a read need not wait for: they commit later, or not at all.
+    #[prost(uint64, repeated, tag = "13")]
+    pub resolved_locks: ::prost::alloc::vec::Vec<u64>,
     /// How long the store may work on it, in milliseconds; 0 if not told.
     #[prost(uint64, tag = "14")]
     pub max_execution_duration_ms: u64,
@@ -38,6 +44,9 @@ pub struct Context {
     /// How to read keys and values.
     #[prost(enumeration = "ApiVersion", tag = "21")]
     pub api_version: i32,
+    /// Transactions that are committed, so that a read sees what they have locked.
+    #[prost(uint64, repeated, tag = "22")]
+    pub committed_locks: ::prost::alloc::vec::Vec<u64>,
     /// Who asks, free text.
     #[prost(string, tag = "24")]
     pub request_source: ::prost::alloc::string::String,
@@ -58,18 +67,259 @@ pub struct KeyRange {
     #[prost(bytes = "bytes", tag = "2")]
     pub end_key: ::prost::bytes::Bytes,
 }
-/// What is wrong with one key.
+/// A lock.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockInfo {
+    /// The primary key of its transaction.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub primary_lock: ::prost::bytes::Bytes,
+    /// When the transaction began.
+    #[prost(uint64, tag = "2")]
+    pub lock_version: u64,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    /// Its life in milliseconds from the beginning of the transaction.
+    #[prost(uint64, tag = "4")]
+    pub lock_ttl: u64,
+    /// How many keys the transaction has.
+    #[prost(uint64, tag = "5")]
+    pub txn_size: u64,
+    /// What it is for.
+    #[prost(enumeration = "Op", tag = "6")]
+    pub lock_type: i32,
+    /// Up to where a pessimistic transaction has seen the key.
+    #[prost(uint64, tag = "7")]
+    pub lock_for_update_ts: u64,
+    /// Whether the transaction is committed as soon as all its locks are there.
+    #[prost(bool, tag = "8")]
+    pub use_async_commit: bool,
+    /// The transaction does not commit earlier.
+    #[prost(uint64, tag = "9")]
+    pub min_commit_ts: u64,
+    /// The other keys of an asynchronous commit, on the primary alone.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub secondaries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// What is wrong with one key.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyError {
+    /// Another transaction has locked it.
+    #[prost(message, optional, boxed, tag = "1")]
+    pub locked: ::core::option::Option<::prost::alloc::boxed::Box<LockInfo>>,
     /// The request may be sent again.
     #[prost(string, tag = "2")]
     pub retryable: ::prost::alloc::string::String,
     /// It may not: the reason, for people.
     #[prost(string, tag = "3")]
     pub abort: ::prost::alloc::string::String,
+    /// Another transaction was faster.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub conflict: ::core::option::Option<::prost::alloc::boxed::Box<WriteConflict>>,
+    /// It has a value and must have none.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub already_exist: ::core::option::Option<::prost::alloc::boxed::Box<AlreadyExist>>,
+    /// It waits for a transaction that waits for it.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub deadlock: ::core::option::Option<::prost::alloc::boxed::Box<Deadlock>>,
+    /// The commit needs a later timestamp.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub commit_ts_expired: ::core::option::Option<
+        ::prost::alloc::boxed::Box<CommitTsExpired>,
+    >,
+    /// There is no trace of the transaction.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub txn_not_found: ::core::option::Option<::prost::alloc::boxed::Box<TxnNotFound>>,
+    /// What the client believes is wrong.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub assertion_failed: ::core::option::Option<
+        ::prost::alloc::boxed::Box<AssertionFailed>,
+    >,
+    /// It is not the primary key of the transaction.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub primary_mismatch: ::core::option::Option<
+        ::prost::alloc::boxed::Box<PrimaryMismatch>,
+    >,
+    /// It is to be committed and not locked.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub txn_lock_not_found: ::core::option::Option<
+        ::prost::alloc::boxed::Box<TxnLockNotFound>,
+    >,
+}
+/// Transactions wait for each other.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Deadlock {
+    /// The start of the transaction that has the key.
+    #[prost(uint64, tag = "1")]
+    pub lock_ts: u64,
+    /// The key that was asked for.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub lock_key: ::prost::bytes::Bytes,
+    /// Who waits for whom.
+    #[prost(message, repeated, tag = "4")]
+    pub wait_chain: ::prost::alloc::vec::Vec<WaitForEntry>,
+}
+/// A transaction waits for another one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForEntry {
+    /// Its start.
+    #[prost(uint64, tag = "1")]
+    pub txn: u64,
+    /// The start of the other one.
+    #[prost(uint64, tag = "2")]
+    pub wait_for_txn: u64,
+    /// What the other one has locked.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub key: ::prost::bytes::Bytes,
+}
+/// Another transaction was faster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriteConflict {
+    /// The transaction.
+    #[prost(uint64, tag = "1")]
+    pub start_ts: u64,
+    /// The faster one.
+    #[prost(uint64, tag = "2")]
+    pub conflict_ts: u64,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    /// The primary key of the transaction.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub primary: ::prost::bytes::Bytes,
+    /// When the faster one was committed.
+    #[prost(uint64, tag = "5")]
+    pub conflict_commit_ts: u64,
+    /// What was compared.
+    #[prost(enumeration = "write_conflict::Reason", tag = "6")]
+    pub reason: i32,
+}
+/// Nested message and enum types in `WriteConflict`.
+pub mod write_conflict {
+    /// What was compared.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        /// Not told.
+        Unknown = 0,
+        /// The start of an optimistic transaction.
+        Optimistic = 1,
+        /// What a pessimistic transaction has seen of the key.
+        PessimisticRetry = 2,
+        /// The transaction itself was rolled back.
+        SelfRolledBack = 3,
+        /// Not served.
+        RcCheckTs = 4,
+        /// A key that a pessimistic transaction checks when it commits.
+        LazyUniquenessCheck = 5,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "Unknown",
+                Self::Optimistic => "Optimistic",
+                Self::PessimisticRetry => "PessimisticRetry",
+                Self::SelfRolledBack => "SelfRolledBack",
+                Self::RcCheckTs => "RcCheckTs",
+                Self::LazyUniquenessCheck => "LazyUniquenessCheck",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "Unknown" => Some(Self::Unknown),
+                "Optimistic" => Some(Self::Optimistic),
+                "PessimisticRetry" => Some(Self::PessimisticRetry),
+                "SelfRolledBack" => Some(Self::SelfRolledBack),
+                "RcCheckTs" => Some(Self::RcCheckTs),
+                "LazyUniquenessCheck" => Some(Self::LazyUniquenessCheck),
+                _ => None,
+            }
+        }
+    }
+}
+/// A key has a value and must have none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlreadyExist {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+}
+/// A commit needs a later timestamp.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitTsExpired {
+    /// The transaction.
+    #[prost(uint64, tag = "1")]
+    pub start_ts: u64,
+    /// The timestamp that was tried.
+    #[prost(uint64, tag = "2")]
+    pub attempted_commit_ts: u64,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    /// The earliest that would do.
+    #[prost(uint64, tag = "4")]
+    pub min_commit_ts: u64,
+}
+/// There is no trace of a transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TxnNotFound {
+    /// The transaction.
+    #[prost(uint64, tag = "1")]
+    pub start_ts: u64,
+    /// Where it was looked for.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary_key: ::prost::bytes::Bytes,
+}
+/// What a client believes is wrong.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AssertionFailed {
+    /// The transaction.
+    #[prost(uint64, tag = "1")]
+    pub start_ts: u64,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// What it believes.
+    #[prost(enumeration = "Assertion", tag = "3")]
+    pub assertion: i32,
+    /// The transaction that wrote the newest version.
+    #[prost(uint64, tag = "4")]
+    pub existing_start_ts: u64,
+    /// When that was committed.
+    #[prost(uint64, tag = "5")]
+    pub existing_commit_ts: u64,
+}
+/// A key is not the primary of its transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrimaryMismatch {
+    /// Its lock, which names the primary.
+    #[prost(message, optional, tag = "1")]
+    pub lock_info: ::core::option::Option<LockInfo>,
+}
+/// A key is to be committed and not locked.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TxnLockNotFound {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
 }
 /// A key and its value.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KvPair {
     /// What is wrong with this key.
     #[prost(message, optional, tag = "1")]
@@ -500,6 +750,652 @@ pub struct SplitRegionResponse {
     #[prost(message, repeated, tag = "4")]
     pub regions: ::prost::alloc::vec::Vec<super::metapb::Region>,
 }
+/// Reads one key as of a version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// What is committed up to here is seen; the highest number: the newest.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The answer says when the value was committed.
+    #[prost(bool, tag = "4")]
+    pub need_commit_ts: bool,
+}
+/// The value of one key.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why the key could not be read.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// The value.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
+    /// The key has no value.
+    #[prost(bool, tag = "4")]
+    pub not_found: bool,
+    /// When the value was committed, if that was asked for.
+    #[prost(uint64, tag = "7")]
+    pub commit_ts: u64,
+}
+/// Reads a range as of a version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// Where the scan begins; in reverse the end of the range.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// Most pairs of the answer.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// What is committed up to here is seen.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    /// Leave out the values.
+    #[prost(bool, tag = "5")]
+    pub key_only: bool,
+    /// From the highest key down.
+    #[prost(bool, tag = "6")]
+    pub reverse: bool,
+    /// Where it ends; in reverse the first key of the range.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// Not served.
+    #[prost(uint32, tag = "8")]
+    pub sample_step: u32,
+}
+/// The pairs of a range.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScanResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// In the order of the scan; a key that is locked has an error.
+    #[prost(message, repeated, tag = "2")]
+    pub pairs: ::prost::alloc::vec::Vec<KvPair>,
+    /// Why nothing could be read.
+    #[prost(message, optional, tag = "3")]
+    pub error: ::core::option::Option<KeyError>,
+}
+/// Reads several keys of one region as of a version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BatchGetRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The keys.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// What is committed up to here is seen.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+}
+/// The values of those keys that have one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BatchGetResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// In the order asked; a key that is locked has an error.
+    #[prost(message, repeated, tag = "2")]
+    pub pairs: ::prost::alloc::vec::Vec<KvPair>,
+    /// Why nothing could be read.
+    #[prost(message, optional, tag = "5")]
+    pub error: ::core::option::Option<KeyError>,
+}
+/// What a transaction does with a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Mutation {
+    /// What.
+    #[prost(enumeration = "Op", tag = "1")]
+    pub op: i32,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The value to store.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
+    /// What the client believes about the key.
+    #[prost(enumeration = "Assertion", tag = "4")]
+    pub assertion: i32,
+}
+/// Locks keys with their new values: the first half of a commit.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrewriteRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// What to do.
+    #[prost(message, repeated, tag = "2")]
+    pub mutations: ::prost::alloc::vec::Vec<Mutation>,
+    /// The primary key of the transaction.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub primary_lock: ::prost::bytes::Bytes,
+    /// When it began.
+    #[prost(uint64, tag = "4")]
+    pub start_version: u64,
+    /// Its life in milliseconds from there.
+    #[prost(uint64, tag = "5")]
+    pub lock_ttl: u64,
+    /// How each key is checked, parallel to `mutations`.
+    #[prost(enumeration = "prewrite_request::PessimisticAction", repeated, tag = "7")]
+    pub pessimistic_actions: ::prost::alloc::vec::Vec<i32>,
+    /// How many keys the transaction has.
+    #[prost(uint64, tag = "8")]
+    pub txn_size: u64,
+    /// Up to where a pessimistic transaction has seen its keys; 0: it is optimistic.
+    #[prost(uint64, tag = "9")]
+    pub for_update_ts: u64,
+    /// It does not commit earlier.
+    #[prost(uint64, tag = "10")]
+    pub min_commit_ts: u64,
+    /// The transaction is committed as soon as all its locks are there.
+    #[prost(bool, tag = "11")]
+    pub use_async_commit: bool,
+    /// Its other keys.
+    #[prost(bytes = "bytes", repeated, tag = "12")]
+    pub secondaries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// This is all of the transaction, to be committed at once.
+    #[prost(bool, tag = "13")]
+    pub try_one_pc: bool,
+    /// The transaction does not commit later without asking for a timestamp.
+    #[prost(uint64, tag = "14")]
+    pub max_commit_ts: u64,
+    /// Whether beliefs are checked.
+    #[prost(enumeration = "AssertionLevel", tag = "15")]
+    pub assertion_level: i32,
+}
+/// Nested message and enum types in `PrewriteRequest`.
+pub mod prewrite_request {
+    /// How a key of a pessimistic transaction is checked.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum PessimisticAction {
+        /// Not at all.
+        SkipPessimisticCheck = 0,
+        /// The transaction has locked it.
+        DoPessimisticCheck = 1,
+        /// Nobody has written it since the beginning.
+        DoConstraintCheck = 2,
+    }
+    impl PessimisticAction {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::SkipPessimisticCheck => "SKIP_PESSIMISTIC_CHECK",
+                Self::DoPessimisticCheck => "DO_PESSIMISTIC_CHECK",
+                Self::DoConstraintCheck => "DO_CONSTRAINT_CHECK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SKIP_PESSIMISTIC_CHECK" => Some(Self::SkipPessimisticCheck),
+                "DO_PESSIMISTIC_CHECK" => Some(Self::DoPessimisticCheck),
+                "DO_CONSTRAINT_CHECK" => Some(Self::DoConstraintCheck),
+                _ => None,
+            }
+        }
+    }
+}
+/// What became of a prewrite.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrewriteResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why nothing was locked.
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<KeyError>,
+    /// When an asynchronous commit takes place at the earliest.
+    #[prost(uint64, tag = "3")]
+    pub min_commit_ts: u64,
+    /// When the transaction was committed at once.
+    #[prost(uint64, tag = "4")]
+    pub one_pc_commit_ts: u64,
+}
+/// Commits keys that are locked.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The transaction.
+    #[prost(uint64, tag = "2")]
+    pub start_version: u64,
+    /// The keys.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// When it is committed.
+    #[prost(uint64, tag = "4")]
+    pub commit_version: u64,
+}
+/// What became of a commit.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why nothing was committed.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// When the transaction was committed.
+    #[prost(uint64, tag = "3")]
+    pub commit_version: u64,
+}
+/// Rolls keys back.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BatchRollbackRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The transaction.
+    #[prost(uint64, tag = "2")]
+    pub start_version: u64,
+    /// The keys.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// What became of a rollback.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BatchRollbackResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why the keys were not rolled back.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+}
+/// Prolongs the life of a transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TxnHeartBeatRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The primary key of the transaction.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary_lock: ::prost::bytes::Bytes,
+    /// When it began.
+    #[prost(uint64, tag = "3")]
+    pub start_version: u64,
+    /// The life it needs, in milliseconds from there.
+    #[prost(uint64, tag = "4")]
+    pub advise_lock_ttl: u64,
+}
+/// How long the transaction lives.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TxnHeartBeatResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why its life was not prolonged.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// Its life.
+    #[prost(uint64, tag = "3")]
+    pub lock_ttl: u64,
+}
+/// Asks what became of a transaction, and ends it if its life is over.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTxnStatusRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The primary key of the transaction.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary_key: ::prost::bytes::Bytes,
+    /// When it began.
+    #[prost(uint64, tag = "3")]
+    pub lock_ts: u64,
+    /// When the transaction began that asks; 0: none does.
+    #[prost(uint64, tag = "4")]
+    pub caller_start_ts: u64,
+    /// The present; the highest number: every life is over.
+    #[prost(uint64, tag = "5")]
+    pub current_ts: u64,
+    /// A transaction without a trace is rolled back.
+    #[prost(bool, tag = "6")]
+    pub rollback_if_not_exist: bool,
+    /// An asynchronous commit counts as an ordinary one.
+    #[prost(bool, tag = "7")]
+    pub force_sync_commit: bool,
+    /// The lock that was met is pessimistic.
+    #[prost(bool, tag = "8")]
+    pub resolving_pessimistic_lock: bool,
+    /// The client understands that the key is not the primary.
+    #[prost(bool, tag = "9")]
+    pub verify_is_primary: bool,
+}
+/// What became of a transaction. All numbers are 0 if it was rolled back.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckTxnStatusResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why there is no answer.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// The life of one that is open.
+    #[prost(uint64, tag = "3")]
+    pub lock_ttl: u64,
+    /// When it was committed.
+    #[prost(uint64, tag = "4")]
+    pub commit_version: u64,
+    /// What was done.
+    #[prost(enumeration = "Action", tag = "5")]
+    pub action: i32,
+    /// The lock of one that is open.
+    #[prost(message, optional, tag = "6")]
+    pub lock_info: ::core::option::Option<LockInfo>,
+    /// Only with a rollback: the transaction is so old that it may have been committed once.
+    #[prost(bool, tag = "1000")]
+    pub forgotten: bool,
+}
+/// Asks for the locks of an asynchronous commit; a missing one ends the transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckSecondaryLocksRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// Its keys in this region, without the primary.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The transaction.
+    #[prost(uint64, tag = "3")]
+    pub start_version: u64,
+}
+/// The locks. Without any, and without a commit, the transaction was rolled back.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckSecondaryLocksResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why there is no answer.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// All of them, if all are there.
+    #[prost(message, repeated, tag = "3")]
+    pub locks: ::prost::alloc::vec::Vec<LockInfo>,
+    /// When the transaction was committed.
+    #[prost(uint64, tag = "4")]
+    pub commit_ts: u64,
+}
+/// What became of one key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PessimisticLockKeyResult {
+    /// That.
+    #[prost(enumeration = "PessimisticLockKeyResultType", tag = "1")]
+    pub r#type: i32,
+    /// Its newest value.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    /// Whether it has one.
+    #[prost(bool, tag = "3")]
+    pub existence: bool,
+}
+/// Reserves keys for a pessimistic transaction.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PessimisticLockRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The keys, and what the client believes about them.
+    #[prost(message, repeated, tag = "2")]
+    pub mutations: ::prost::alloc::vec::Vec<Mutation>,
+    /// The primary key of the transaction.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub primary_lock: ::prost::bytes::Bytes,
+    /// When it began.
+    #[prost(uint64, tag = "4")]
+    pub start_version: u64,
+    /// Its life in milliseconds from there.
+    #[prost(uint64, tag = "5")]
+    pub lock_ttl: u64,
+    /// What is committed up to here has been seen.
+    #[prost(uint64, tag = "6")]
+    pub for_update_ts: u64,
+    /// How long to wait for a key that another one has, in milliseconds; 0: as the store thinks right, below 0:
+    /// not at all.
+    #[prost(int64, tag = "8")]
+    pub wait_timeout: i64,
+    /// The newest values are wanted.
+    #[prost(bool, tag = "10")]
+    pub return_values: bool,
+    /// The transaction does not commit earlier.
+    #[prost(uint64, tag = "11")]
+    pub min_commit_ts: u64,
+    /// Whether the keys have values is wanted.
+    #[prost(bool, tag = "12")]
+    pub check_existence: bool,
+    /// A key without a value stays free.
+    #[prost(bool, tag = "13")]
+    pub lock_only_if_exists: bool,
+    /// How `results` are told, if at all.
+    #[prost(enumeration = "PessimisticLockWakeUpMode", tag = "14")]
+    pub wake_up_mode: i32,
+}
+/// What became of the keys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PessimisticLockResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why nothing was locked.
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<KeyError>,
+    /// The newest values, if they are wanted.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub values: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Which keys have none.
+    #[prost(bool, repeated, tag = "6")]
+    pub not_founds: ::prost::alloc::vec::Vec<bool>,
+    /// Only for the mode that wants them.
+    #[prost(message, repeated, tag = "8")]
+    pub results: ::prost::alloc::vec::Vec<PessimisticLockKeyResult>,
+}
+/// Gives the keys of a pessimistic transaction back; it goes on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PessimisticRollbackRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The transaction.
+    #[prost(uint64, tag = "2")]
+    pub start_version: u64,
+    /// Locks that were renewed later stay.
+    #[prost(uint64, tag = "3")]
+    pub for_update_ts: u64,
+    /// The keys; none: all that it has reserved in the region.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// What became of the keys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PessimisticRollbackResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why they are still locked.
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<KeyError>,
+}
+/// Looks for locks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanLockRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// Of transactions that began up to here.
+    #[prost(uint64, tag = "2")]
+    pub max_version: u64,
+    /// Where the range begins.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// Most locks of the answer; 0: all.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    /// Where the range ends.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub end_key: ::prost::bytes::Bytes,
+}
+/// Locks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScanLockResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why there is no answer.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// In the order of their keys.
+    #[prost(message, repeated, tag = "3")]
+    pub locks: ::prost::alloc::vec::Vec<LockInfo>,
+    /// TinyKV: where the range goes on behind the region or the limit; empty: this is all of it.
+    #[prost(bytes = "bytes", tag = "1000")]
+    pub resume_key: ::prost::bytes::Bytes,
+}
+/// Asks a primary key what became of its transaction, and ends it if its life is over.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CleanupRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The primary key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The transaction.
+    #[prost(uint64, tag = "3")]
+    pub start_version: u64,
+    /// The present; 0: its life is over in any case.
+    #[prost(uint64, tag = "4")]
+    pub current_ts: u64,
+}
+/// The transaction was rolled back, unless there is an error or a commit timestamp.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CleanupResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why there is no answer.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+    /// When it was committed.
+    #[prost(uint64, tag = "3")]
+    pub commit_version: u64,
+}
+/// Removes every transactional key of a range, with its history and its locks. The range is clamped to the region.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRangeRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// First key to go.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// First key to stay; empty: there is none.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// Nothing is removed.
+    #[prost(bool, tag = "4")]
+    pub notify_only: bool,
+}
+/// The keys are gone, unless there is an error.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteRangeResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// What was refused, for people; empty when all is well.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// TinyKV: where the range goes on behind the region; empty: this is all of it.
+    #[prost(bytes = "bytes", tag = "1000")]
+    pub resume_key: ::prost::bytes::Bytes,
+}
+/// The same over all regions. Clients send it to every store; any one of them removes the whole range.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnsafeDestroyRangeRequest {
+    /// Names no region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// First key to go.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// First key to stay; empty: there is none.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end_key: ::prost::bytes::Bytes,
+}
+/// The keys are gone, unless there is an error.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UnsafeDestroyRangeResponse {
+    /// Never set.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// What went wrong, for people; empty when all is well.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+}
+/// What became of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TxnInfo {
+    /// The transaction.
+    #[prost(uint64, tag = "1")]
+    pub txn: u64,
+    /// When it was committed; 0: it was rolled back.
+    #[prost(uint64, tag = "2")]
+    pub status: u64,
+}
+/// Carries out what became of transactions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResolveLockRequest {
+    /// Which region.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    /// The transaction.
+    #[prost(uint64, tag = "2")]
+    pub start_version: u64,
+    /// When it was committed; 0: it was rolled back.
+    #[prost(uint64, tag = "3")]
+    pub commit_version: u64,
+    /// Several of them, instead of the two fields above.
+    #[prost(message, repeated, tag = "4")]
+    pub txn_infos: ::prost::alloc::vec::Vec<TxnInfo>,
+    /// The keys; none: all that it has locked in the region.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// What became of the locks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResolveLockResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    /// Why they are still there.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<KeyError>,
+}
 /// How keys and values of a request are to be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -599,6 +1495,199 @@ impl DiskFullOpt {
         }
     }
 }
+/// What a read may see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum IsolationLevel {
+    /// What was committed when the transaction began.
+    Si = 0,
+    /// What is committed by now.
+    Rc = 1,
+    /// The same, and whether that is older than the transaction.
+    RcCheckTs = 2,
+}
+impl IsolationLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Si => "SI",
+            Self::Rc => "RC",
+            Self::RcCheckTs => "RCCheckTS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SI" => Some(Self::Si),
+            "RC" => Some(Self::Rc),
+            "RCCheckTS" => Some(Self::RcCheckTs),
+            _ => None,
+        }
+    }
+}
+/// What a transaction does with a key, or holds its lock for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Op {
+    /// Stores a value.
+    Put = 0,
+    /// Removes it.
+    Del = 1,
+    /// Only locks the key.
+    Lock = 2,
+    /// Not served.
+    Rollback = 3,
+    /// Stores a value; there must be none.
+    Insert = 4,
+    /// Reserves the key.
+    PessimisticLock = 5,
+    /// Only locks the key; there must be no value.
+    CheckNotExists = 6,
+}
+impl Op {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Put => "Put",
+            Self::Del => "Del",
+            Self::Lock => "Lock",
+            Self::Rollback => "Rollback",
+            Self::Insert => "Insert",
+            Self::PessimisticLock => "PessimisticLock",
+            Self::CheckNotExists => "CheckNotExists",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "Put" => Some(Self::Put),
+            "Del" => Some(Self::Del),
+            "Lock" => Some(Self::Lock),
+            "Rollback" => Some(Self::Rollback),
+            "Insert" => Some(Self::Insert),
+            "PessimisticLock" => Some(Self::PessimisticLock),
+            "CheckNotExists" => Some(Self::CheckNotExists),
+            _ => None,
+        }
+    }
+}
+/// What a client believes about a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Assertion {
+    /// Nothing.
+    None = 0,
+    /// It has a value.
+    Exist = 1,
+    /// It has none.
+    NotExist = 2,
+}
+impl Assertion {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "None",
+            Self::Exist => "Exist",
+            Self::NotExist => "NotExist",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "None" => Some(Self::None),
+            "Exist" => Some(Self::Exist),
+            "NotExist" => Some(Self::NotExist),
+            _ => None,
+        }
+    }
+}
+/// Whether beliefs are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AssertionLevel {
+    /// They are not.
+    Off = 0,
+    /// Where that costs nothing.
+    Fast = 1,
+    /// Always.
+    Strict = 2,
+}
+impl AssertionLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Off => "Off",
+            Self::Fast => "Fast",
+            Self::Strict => "Strict",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "Off" => Some(Self::Off),
+            "Fast" => Some(Self::Fast),
+            "Strict" => Some(Self::Strict),
+            _ => None,
+        }
+    }
+}
+/// What became of a transaction by being asked about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Action {
+    /// Nothing new.
+    NoAction = 0,
+    /// Its life was over: it is rolled back.
+    TtlExpireRollback = 1,
+    /// There was no trace of it: it is rolled back.
+    LockNotExistRollback = 2,
+    /// It will commit later than the client reads.
+    MinCommitTsPushed = 3,
+    /// The life of its pessimistic lock was over: that one is gone.
+    TtlExpirePessimisticRollback = 4,
+    /// There is no trace of it, and none was left.
+    LockNotExistDoNothing = 5,
+}
+impl Action {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::NoAction => "NoAction",
+            Self::TtlExpireRollback => "TTLExpireRollback",
+            Self::LockNotExistRollback => "LockNotExistRollback",
+            Self::MinCommitTsPushed => "MinCommitTSPushed",
+            Self::TtlExpirePessimisticRollback => "TTLExpirePessimisticRollback",
+            Self::LockNotExistDoNothing => "LockNotExistDoNothing",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NoAction" => Some(Self::NoAction),
+            "TTLExpireRollback" => Some(Self::TtlExpireRollback),
+            "LockNotExistRollback" => Some(Self::LockNotExistRollback),
+            "MinCommitTSPushed" => Some(Self::MinCommitTsPushed),
+            "TTLExpirePessimisticRollback" => Some(Self::TtlExpirePessimisticRollback),
+            "LockNotExistDoNothing" => Some(Self::LockNotExistDoNothing),
+            _ => None,
+        }
+    }
+}
 /// How a checksum is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -620,6 +1709,68 @@ impl ChecksumAlgorithm {
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
             "Crc64_Xor" => Some(Self::Crc64Xor),
+            _ => None,
+        }
+    }
+}
+/// How the lock of a pessimistic transaction is given out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PessimisticLockWakeUpMode {
+    /// To somebody who has seen the newest commit.
+    WakeUpModeNormal = 0,
+    /// Also to somebody who has not.
+    WakeUpModeForceLock = 1,
+}
+impl PessimisticLockWakeUpMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::WakeUpModeNormal => "WakeUpModeNormal",
+            Self::WakeUpModeForceLock => "WakeUpModeForceLock",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WakeUpModeNormal" => Some(Self::WakeUpModeNormal),
+            "WakeUpModeForceLock" => Some(Self::WakeUpModeForceLock),
+            _ => None,
+        }
+    }
+}
+/// What became of one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PessimisticLockKeyResultType {
+    /// It is locked.
+    LockResultNormal = 0,
+    /// Never told.
+    LockResultLockedWithConflict = 1,
+    /// It is not.
+    LockResultFailed = 2,
+}
+impl PessimisticLockKeyResultType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::LockResultNormal => "LockResultNormal",
+            Self::LockResultLockedWithConflict => "LockResultLockedWithConflict",
+            Self::LockResultFailed => "LockResultFailed",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LockResultNormal" => Some(Self::LockResultNormal),
+            "LockResultLockedWithConflict" => Some(Self::LockResultLockedWithConflict),
+            "LockResultFailed" => Some(Self::LockResultFailed),
             _ => None,
         }
     }

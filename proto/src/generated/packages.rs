@@ -5,6 +5,9 @@ pub mod eraftpb {
 pub mod errorpb {
     include!("errorpb.rs");
 }
+pub mod etcdserverpb {
+    include!("etcdserverpb.rs");
+}
 pub mod keyspacepb {
     include!("keyspacepb.rs");
 }
@@ -29,6 +32,9 @@ pub mod tinykv {
     }
     pub mod placement {
         include!("tinykv.placement.rs");
+    }
+    pub mod security {
+        include!("tinykv.security.rs");
     }
     pub mod store {
         include!("tinykv.store.rs");

@@ -362,6 +362,94 @@ pub struct GetStoreResponse {
     #[prost(message, optional, tag = "3")]
     pub stats: ::core::option::Option<StoreStats>,
 }
+/// Asks how far back transactional keys can be read.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetGcSafePointRequest {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+}
+/// That.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetGcSafePointResponse {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// Nobody reads below this timestamp.
+    #[prost(uint64, tag = "2")]
+    pub safe_point: u64,
+    /// TinyKV's own: stores may remove the history before this timestamp.
+    #[prost(uint64, tag = "1000")]
+    pub cleared: u64,
+    /// TinyKV's own: what keeps the safe point from rising.
+    #[prost(message, repeated, tag = "1001")]
+    pub holds: ::prost::alloc::vec::Vec<HistoryHold>,
+}
+/// TinyKV's own: history that is kept for a service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryHold {
+    /// The service.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The timestamp that stays readable.
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    /// Milliseconds until the hold ends by itself.
+    #[prost(uint64, tag = "3")]
+    pub left_ms: u64,
+}
+/// Lets the history before a timestamp go.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateGcSafePointRequest {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    /// The timestamp.
+    #[prost(uint64, tag = "2")]
+    pub safe_point: u64,
+}
+/// How much of it goes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateGcSafePointResponse {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// The safe point: lower than asked for if the history is held, higher if it was.
+    #[prost(uint64, tag = "2")]
+    pub new_safe_point: u64,
+}
+/// Holds the history from a timestamp on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateServiceGcSafePointRequest {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    /// For whom.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub service_id: ::prost::bytes::Bytes,
+    /// For how many seconds; none: it is let go.
+    #[prost(int64, tag = "3")]
+    pub ttl: i64,
+    /// The timestamp.
+    #[prost(uint64, tag = "4")]
+    pub safe_point: u64,
+}
+/// Whether it is held.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateServiceGcSafePointResponse {
+    /// Always present.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// For whom.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub service_id: ::prost::bytes::Bytes,
+    /// For how many seconds.
+    #[prost(int64, tag = "3")]
+    pub ttl: i64,
+    /// The earliest timestamp that is held by anybody; above the one asked for, it came too late.
+    #[prost(uint64, tag = "4")]
+    pub min_safe_point: u64,
+}
 /// Asks for every store.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAllStoresRequest {
@@ -614,6 +702,12 @@ pub struct StoreHeartbeatRequest {
     /// Placement's time in milliseconds as the store carries it on; 0 while it knows none.
     #[prost(uint64, tag = "1009")]
     pub time_ms: u64,
+    /// It has ended all transactions that began before this timestamp, wherever they had locks.
+    #[prost(uint64, tag = "1010")]
+    pub cleared: u64,
+    /// Transactional keys are being read as they were at this time, in milliseconds. Present only if that is long ago.
+    #[prost(uint64, optional, tag = "1011")]
+    pub read_from_ms: ::core::option::Option<u64>,
 }
 /// A store that another one cannot reach.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -677,6 +771,12 @@ pub struct StoreHeartbeatResponse {
     /// programs that do not know it, and says so in its next heartbeat. 0: none.
     #[prost(uint32, tag = "1006")]
     pub version_wanted: u32,
+    /// Nobody reads transactional keys below this timestamp.
+    #[prost(uint64, tag = "1007")]
+    pub safe_point: u64,
+    /// And no transaction that began before this one has a lock: what only they needed may go.
+    #[prost(uint64, tag = "1008")]
+    pub cleared: u64,
 }
 /// A leader tells about its region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1615,6 +1715,77 @@ pub mod pd_client {
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "ReportBatchSplit"));
             self.inner.unary(req, path, codec).await
         }
+        /// How far back transactional keys can be read.
+        pub async fn get_gc_safe_point(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetGcSafePointResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetGCSafePoint");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetGCSafePoint"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets the history before a timestamp go.
+        pub async fn update_gc_safe_point(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateGcSafePointResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pdpb.PD/UpdateGCSafePoint",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "UpdateGCSafePoint"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Holds the history for a service.
+        pub async fn update_service_gc_safe_point(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateServiceGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateServiceGcSafePointResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pdpb.PD/UpdateServiceGCSafePoint",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pdpb.PD", "UpdateServiceGCSafePoint"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Settings of the cluster.
         pub async fn get_cluster_config(
             &mut self,
@@ -1882,6 +2053,36 @@ pub mod pd_server {
             request: tonic::Request<super::ReportBatchSplitRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportBatchSplitResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// How far back transactional keys can be read.
+        async fn get_gc_safe_point(
+            &self,
+            request: tonic::Request<super::GetGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetGcSafePointResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Lets the history before a timestamp go.
+        async fn update_gc_safe_point(
+            &self,
+            request: tonic::Request<super::UpdateGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateGcSafePointResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Holds the history for a service.
+        async fn update_service_gc_safe_point(
+            &self,
+            request: tonic::Request<super::UpdateServiceGcSafePointRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateServiceGcSafePointResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2811,6 +3012,142 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportBatchSplitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pdpb.PD/GetGCSafePoint" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetGCSafePointSvc<T: Pd>(pub Arc<T>);
+                    impl<T: Pd> tonic::server::UnaryService<super::GetGcSafePointRequest>
+                    for GetGCSafePointSvc<T> {
+                        type Response = super::GetGcSafePointResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetGcSafePointRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pd>::get_gc_safe_point(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetGCSafePointSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pdpb.PD/UpdateGCSafePoint" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateGCSafePointSvc<T: Pd>(pub Arc<T>);
+                    impl<
+                        T: Pd,
+                    > tonic::server::UnaryService<super::UpdateGcSafePointRequest>
+                    for UpdateGCSafePointSvc<T> {
+                        type Response = super::UpdateGcSafePointResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateGcSafePointRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pd>::update_gc_safe_point(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateGCSafePointSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pdpb.PD/UpdateServiceGCSafePoint" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateServiceGCSafePointSvc<T: Pd>(pub Arc<T>);
+                    impl<
+                        T: Pd,
+                    > tonic::server::UnaryService<super::UpdateServiceGcSafePointRequest>
+                    for UpdateServiceGCSafePointSvc<T> {
+                        type Response = super::UpdateServiceGcSafePointResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::UpdateServiceGcSafePointRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pd>::update_service_gc_safe_point(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateServiceGCSafePointSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -26,42 +26,42 @@ pub mod batch_commands_request {
         /// Which call.
         #[derive(Clone, PartialEq, ::prost::Oneof)]
         pub enum Cmd {
-            /// Not served yet.
+            /// See the call of that name.
             #[prost(message, tag = "1")]
-            Get(super::super::UnservedRequest),
-            /// Not served yet.
+            Get(super::super::super::kvrpcpb::GetRequest),
+            /// See the call of that name.
             #[prost(message, tag = "2")]
-            Scan(super::super::UnservedRequest),
-            /// Not served yet.
+            Scan(super::super::super::kvrpcpb::ScanRequest),
+            /// See the call of that name.
             #[prost(message, tag = "3")]
-            Prewrite(super::super::UnservedRequest),
-            /// Not served yet.
+            Prewrite(super::super::super::kvrpcpb::PrewriteRequest),
+            /// See the call of that name.
             #[prost(message, tag = "4")]
-            Commit(super::super::UnservedRequest),
+            Commit(super::super::super::kvrpcpb::CommitRequest),
             /// Not served yet.
             #[prost(message, tag = "5")]
             Import(super::super::UnservedRequest),
-            /// Not served yet.
+            /// See the call of that name.
             #[prost(message, tag = "6")]
-            Cleanup(super::super::UnservedRequest),
-            /// Not served yet.
+            Cleanup(super::super::super::kvrpcpb::CleanupRequest),
+            /// See the call of that name.
             #[prost(message, tag = "7")]
-            BatchGet(super::super::UnservedRequest),
-            /// Not served yet.
+            BatchGet(super::super::super::kvrpcpb::BatchGetRequest),
+            /// See the call of that name.
             #[prost(message, tag = "8")]
-            BatchRollback(super::super::UnservedRequest),
-            /// Not served yet.
+            BatchRollback(super::super::super::kvrpcpb::BatchRollbackRequest),
+            /// See the call of that name.
             #[prost(message, tag = "9")]
-            ScanLock(super::super::UnservedRequest),
-            /// Not served yet.
+            ScanLock(super::super::super::kvrpcpb::ScanLockRequest),
+            /// See the call of that name.
             #[prost(message, tag = "10")]
-            ResolveLock(super::super::UnservedRequest),
+            ResolveLock(super::super::super::kvrpcpb::ResolveLockRequest),
             /// Not served yet.
             #[prost(message, tag = "11")]
             Gc(super::super::UnservedRequest),
-            /// Not served yet.
+            /// See the call of that name.
             #[prost(message, tag = "12")]
-            DeleteRange(super::super::UnservedRequest),
+            DeleteRange(super::super::super::kvrpcpb::DeleteRangeRequest),
             /// See the call of that name.
             #[prost(message, tag = "13")]
             RawGet(super::super::super::kvrpcpb::RawGetRequest),
@@ -92,21 +92,25 @@ pub mod batch_commands_request {
             /// Not served yet.
             #[prost(message, tag = "22")]
             Coprocessor(super::super::UnservedRequest),
-            /// Not served yet.
+            /// See the call of that name.
             #[prost(message, tag = "23")]
-            PessimisticLock(super::super::UnservedRequest),
-            /// Not served yet.
+            PessimisticLock(super::super::super::kvrpcpb::PessimisticLockRequest),
+            /// See the call of that name.
             #[prost(message, tag = "24")]
-            PessimisticRollback(super::super::UnservedRequest),
-            /// Not served yet.
+            PessimisticRollback(
+                super::super::super::kvrpcpb::PessimisticRollbackRequest,
+            ),
+            /// See the call of that name.
             #[prost(message, tag = "25")]
-            CheckTxnStatus(super::super::UnservedRequest),
-            /// Not served yet.
+            CheckTxnStatus(super::super::super::kvrpcpb::CheckTxnStatusRequest),
+            /// See the call of that name.
             #[prost(message, tag = "26")]
-            TxnHeartBeat(super::super::UnservedRequest),
-            /// Not served yet.
+            TxnHeartBeat(super::super::super::kvrpcpb::TxnHeartBeatRequest),
+            /// See the call of that name.
             #[prost(message, tag = "33")]
-            CheckSecondaryLocks(super::super::UnservedRequest),
+            CheckSecondaryLocks(
+                super::super::super::kvrpcpb::CheckSecondaryLocksRequest,
+            ),
             /// Not served yet.
             #[prost(message, tag = "34")]
             RawCoprocessor(super::super::UnservedRequest),
@@ -164,42 +168,42 @@ pub mod batch_commands_response {
         /// Which call it answers.
         #[derive(Clone, PartialEq, ::prost::Oneof)]
         pub enum Cmd {
-            /// Tells that it is not served.
+            /// See the call of that name.
             #[prost(message, tag = "1")]
-            Get(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            Get(super::super::super::kvrpcpb::GetResponse),
+            /// See the call of that name.
             #[prost(message, tag = "2")]
-            Scan(super::super::UnservedPairsResponse),
-            /// Tells that it is not served.
+            Scan(super::super::super::kvrpcpb::ScanResponse),
+            /// See the call of that name.
             #[prost(message, tag = "3")]
-            Prewrite(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            Prewrite(super::super::super::kvrpcpb::PrewriteResponse),
+            /// See the call of that name.
             #[prost(message, tag = "4")]
-            Commit(super::super::UnservedResponse),
+            Commit(super::super::super::kvrpcpb::CommitResponse),
             /// Tells that it is not served.
             #[prost(message, tag = "5")]
             Import(super::super::UnservedTextResponse),
-            /// Tells that it is not served.
+            /// See the call of that name.
             #[prost(message, tag = "6")]
-            Cleanup(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            Cleanup(super::super::super::kvrpcpb::CleanupResponse),
+            /// See the call of that name.
             #[prost(message, tag = "7")]
-            BatchGet(super::super::UnservedPairsResponse),
-            /// Tells that it is not served.
+            BatchGet(super::super::super::kvrpcpb::BatchGetResponse),
+            /// See the call of that name.
             #[prost(message, tag = "8")]
-            BatchRollback(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            BatchRollback(super::super::super::kvrpcpb::BatchRollbackResponse),
+            /// See the call of that name.
             #[prost(message, tag = "9")]
-            ScanLock(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            ScanLock(super::super::super::kvrpcpb::ScanLockResponse),
+            /// See the call of that name.
             #[prost(message, tag = "10")]
-            ResolveLock(super::super::UnservedResponse),
+            ResolveLock(super::super::super::kvrpcpb::ResolveLockResponse),
             /// Tells that it is not served.
             #[prost(message, tag = "11")]
             Gc(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            /// See the call of that name.
             #[prost(message, tag = "12")]
-            DeleteRange(super::super::UnservedTextResponse),
+            DeleteRange(super::super::super::kvrpcpb::DeleteRangeResponse),
             /// See the call of that name.
             #[prost(message, tag = "13")]
             RawGet(super::super::super::kvrpcpb::RawGetResponse),
@@ -230,21 +234,25 @@ pub mod batch_commands_response {
             /// Tells that it is not served.
             #[prost(message, tag = "22")]
             Coprocessor(super::super::UnservedCoprocessorResponse),
-            /// Tells that it is not served.
+            /// See the call of that name.
             #[prost(message, tag = "23")]
-            PessimisticLock(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            PessimisticLock(super::super::super::kvrpcpb::PessimisticLockResponse),
+            /// See the call of that name.
             #[prost(message, tag = "24")]
-            PessimisticRollback(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            PessimisticRollback(
+                super::super::super::kvrpcpb::PessimisticRollbackResponse,
+            ),
+            /// See the call of that name.
             #[prost(message, tag = "25")]
-            CheckTxnStatus(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            CheckTxnStatus(super::super::super::kvrpcpb::CheckTxnStatusResponse),
+            /// See the call of that name.
             #[prost(message, tag = "26")]
-            TxnHeartBeat(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            TxnHeartBeat(super::super::super::kvrpcpb::TxnHeartBeatResponse),
+            /// See the call of that name.
             #[prost(message, tag = "33")]
-            CheckSecondaryLocks(super::super::UnservedResponse),
+            CheckSecondaryLocks(
+                super::super::super::kvrpcpb::CheckSecondaryLocksResponse,
+            ),
             /// Tells that it is not served.
             #[prost(message, tag = "34")]
             RawCoprocessor(super::super::UnservedTextResponse),
@@ -414,6 +422,393 @@ pub mod tikv_client {
         pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
+        }
+        /// Reads one key as of a version.
+        pub async fn kv_get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::GetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::GetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvGet");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvGet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reads a range as of a version, in either direction.
+        pub async fn kv_scan(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::ScanRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ScanResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvScan");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScan"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Locks keys with their new values: the first half of a commit.
+        pub async fn kv_prewrite(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::PrewriteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PrewriteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvPrewrite");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvPrewrite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Commits keys that are locked.
+        pub async fn kv_commit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::CommitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CommitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvCommit");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvCommit"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reads several keys of one region as of a version.
+        pub async fn kv_batch_get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::BatchGetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::BatchGetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvBatchGet");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvBatchGet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Rolls keys back.
+        pub async fn kv_batch_rollback(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::BatchRollbackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::BatchRollbackResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvBatchRollback",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KvBatchRollback"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Prolongs the life of a transaction.
+        pub async fn kv_txn_heart_beat(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::TxnHeartBeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::TxnHeartBeatResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvTxnHeartBeat",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KvTxnHeartBeat"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks what became of a transaction.
+        pub async fn kv_check_txn_status(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::kvrpcpb::CheckTxnStatusRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CheckTxnStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvCheckTxnStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckTxnStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The same as older clients ask it.
+        pub async fn kv_cleanup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::CleanupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CleanupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvCleanup");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvCleanup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks for the locks of an asynchronous commit.
+        pub async fn kv_check_secondary_locks(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::kvrpcpb::CheckSecondaryLocksRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CheckSecondaryLocksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvCheckSecondaryLocks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckSecondaryLocks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reserves keys for a pessimistic transaction.
+        pub async fn kv_pessimistic_lock(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::kvrpcpb::PessimisticLockRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PessimisticLockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvPessimisticLock",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KvPessimisticLock"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives them back.
+        pub async fn kv_pessimistic_rollback(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::kvrpcpb::PessimisticRollbackRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PessimisticRollbackResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KVPessimisticRollback",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "KVPessimisticRollback"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Looks for locks.
+        pub async fn kv_scan_lock(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::ScanLockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ScanLockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvScanLock");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScanLock"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Carries out what became of transactions.
+        pub async fn kv_resolve_lock(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::ResolveLockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ResolveLockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvResolveLock",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvResolveLock"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a range of transactional keys from a region.
+        pub async fn kv_delete_range(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::kvrpcpb::DeleteRangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::DeleteRangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/KvDeleteRange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvDeleteRange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a range of transactional keys from all regions.
+        pub async fn unsafe_destroy_range(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::kvrpcpb::UnsafeDestroyRangeRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::UnsafeDestroyRangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tikvpb.Tikv/UnsafeDestroyRange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tikvpb.Tikv", "UnsafeDestroyRange"));
+            self.inner.unary(req, path, codec).await
         }
         /// Reads one key.
         pub async fn raw_get(
@@ -755,6 +1150,166 @@ pub mod tikv_server {
     /// Generated trait containing gRPC methods that should be implemented for use with TikvServer.
     #[async_trait]
     pub trait Tikv: std::marker::Send + std::marker::Sync + 'static {
+        /// Reads one key as of a version.
+        async fn kv_get(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::GetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::GetResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Reads a range as of a version, in either direction.
+        async fn kv_scan(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::ScanRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ScanResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Locks keys with their new values: the first half of a commit.
+        async fn kv_prewrite(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::PrewriteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PrewriteResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Commits keys that are locked.
+        async fn kv_commit(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::CommitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CommitResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Reads several keys of one region as of a version.
+        async fn kv_batch_get(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::BatchGetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::BatchGetResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Rolls keys back.
+        async fn kv_batch_rollback(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::BatchRollbackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::BatchRollbackResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Prolongs the life of a transaction.
+        async fn kv_txn_heart_beat(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::TxnHeartBeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::TxnHeartBeatResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Asks what became of a transaction.
+        async fn kv_check_txn_status(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::CheckTxnStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CheckTxnStatusResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// The same as older clients ask it.
+        async fn kv_cleanup(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::CleanupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CleanupResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Asks for the locks of an asynchronous commit.
+        async fn kv_check_secondary_locks(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::CheckSecondaryLocksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::CheckSecondaryLocksResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Reserves keys for a pessimistic transaction.
+        async fn kv_pessimistic_lock(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::PessimisticLockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PessimisticLockResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Gives them back.
+        async fn kv_pessimistic_rollback(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::PessimisticRollbackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::PessimisticRollbackResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Looks for locks.
+        async fn kv_scan_lock(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::ScanLockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ScanLockResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Carries out what became of transactions.
+        async fn kv_resolve_lock(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::ResolveLockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::ResolveLockResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Removes a range of transactional keys from a region.
+        async fn kv_delete_range(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::DeleteRangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::DeleteRangeResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Removes a range of transactional keys from all regions.
+        async fn unsafe_destroy_range(
+            &self,
+            request: tonic::Request<super::super::kvrpcpb::UnsafeDestroyRangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::kvrpcpb::UnsafeDestroyRangeResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
         /// Reads one key.
         async fn raw_get(
             &self,
@@ -973,6 +1528,761 @@ pub mod tikv_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
+                "/tikvpb.Tikv/KvGet" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvGetSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::GetRequest>
+                    for KvGetSvc<T> {
+                        type Response = super::super::kvrpcpb::GetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::super::kvrpcpb::GetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvGetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvScan" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvScanSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::ScanRequest>
+                    for KvScanSvc<T> {
+                        type Response = super::super::kvrpcpb::ScanResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::super::kvrpcpb::ScanRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_scan(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvScanSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvPrewrite" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvPrewriteSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::PrewriteRequest>
+                    for KvPrewriteSvc<T> {
+                        type Response = super::super::kvrpcpb::PrewriteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::PrewriteRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_prewrite(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvPrewriteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvCommit" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvCommitSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::CommitRequest>
+                    for KvCommitSvc<T> {
+                        type Response = super::super::kvrpcpb::CommitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::super::kvrpcpb::CommitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_commit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvCommitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvBatchGet" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvBatchGetSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::BatchGetRequest>
+                    for KvBatchGetSvc<T> {
+                        type Response = super::super::kvrpcpb::BatchGetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::BatchGetRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_batch_get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvBatchGetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvBatchRollback" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvBatchRollbackSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::BatchRollbackRequest,
+                    > for KvBatchRollbackSvc<T> {
+                        type Response = super::super::kvrpcpb::BatchRollbackResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::BatchRollbackRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_batch_rollback(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvBatchRollbackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvTxnHeartBeat" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvTxnHeartBeatSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::TxnHeartBeatRequest,
+                    > for KvTxnHeartBeatSvc<T> {
+                        type Response = super::super::kvrpcpb::TxnHeartBeatResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::TxnHeartBeatRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_txn_heart_beat(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvTxnHeartBeatSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvCheckTxnStatus" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvCheckTxnStatusSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::CheckTxnStatusRequest,
+                    > for KvCheckTxnStatusSvc<T> {
+                        type Response = super::super::kvrpcpb::CheckTxnStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::CheckTxnStatusRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_check_txn_status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvCheckTxnStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvCleanup" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvCleanupSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::CleanupRequest>
+                    for KvCleanupSvc<T> {
+                        type Response = super::super::kvrpcpb::CleanupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::CleanupRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_cleanup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvCleanupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvCheckSecondaryLocks" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvCheckSecondaryLocksSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::CheckSecondaryLocksRequest,
+                    > for KvCheckSecondaryLocksSvc<T> {
+                        type Response = super::super::kvrpcpb::CheckSecondaryLocksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::CheckSecondaryLocksRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_check_secondary_locks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvCheckSecondaryLocksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvPessimisticLock" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvPessimisticLockSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::PessimisticLockRequest,
+                    > for KvPessimisticLockSvc<T> {
+                        type Response = super::super::kvrpcpb::PessimisticLockResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::PessimisticLockRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_pessimistic_lock(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvPessimisticLockSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KVPessimisticRollback" => {
+                    #[allow(non_camel_case_types)]
+                    struct KVPessimisticRollbackSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::PessimisticRollbackRequest,
+                    > for KVPessimisticRollbackSvc<T> {
+                        type Response = super::super::kvrpcpb::PessimisticRollbackResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::PessimisticRollbackRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_pessimistic_rollback(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KVPessimisticRollbackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvScanLock" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvScanLockSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<super::super::kvrpcpb::ScanLockRequest>
+                    for KvScanLockSvc<T> {
+                        type Response = super::super::kvrpcpb::ScanLockResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::ScanLockRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_scan_lock(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvScanLockSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvResolveLock" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvResolveLockSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::ResolveLockRequest,
+                    > for KvResolveLockSvc<T> {
+                        type Response = super::super::kvrpcpb::ResolveLockResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::ResolveLockRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_resolve_lock(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvResolveLockSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/KvDeleteRange" => {
+                    #[allow(non_camel_case_types)]
+                    struct KvDeleteRangeSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::DeleteRangeRequest,
+                    > for KvDeleteRangeSvc<T> {
+                        type Response = super::super::kvrpcpb::DeleteRangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::DeleteRangeRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::kv_delete_range(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KvDeleteRangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tikvpb.Tikv/UnsafeDestroyRange" => {
+                    #[allow(non_camel_case_types)]
+                    struct UnsafeDestroyRangeSvc<T: Tikv>(pub Arc<T>);
+                    impl<
+                        T: Tikv,
+                    > tonic::server::UnaryService<
+                        super::super::kvrpcpb::UnsafeDestroyRangeRequest,
+                    > for UnsafeDestroyRangeSvc<T> {
+                        type Response = super::super::kvrpcpb::UnsafeDestroyRangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::kvrpcpb::UnsafeDestroyRangeRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Tikv>::unsafe_destroy_range(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UnsafeDestroyRangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/tikvpb.Tikv/RawGet" => {
                     #[allow(non_camel_case_types)]
                     struct RawGetSvc<T: Tikv>(pub Arc<T>);

@@ -120,7 +120,7 @@ pub mod peer_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The door of a process for the peers of its groups.
+    /// The service of a process for the peers of its groups.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -274,7 +274,7 @@ pub mod peer_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// The door of a process for the peers of its groups.
+    /// The service of a process for the peers of its groups.
     #[derive(Debug)]
     pub struct PeerServer<T> {
         inner: Arc<T>,

@@ -218,6 +218,47 @@ pub struct RemoveTombstonesResponse {
     #[prost(uint64, repeated, tag = "2")]
     pub store_ids: ::prost::alloc::vec::Vec<u64>,
 }
+/// All transactions that have waited for a while. A store sends one report after the other while there are any, and
+/// an empty one in the end.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportLockWaitsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    #[prost(uint64, tag = "2")]
+    pub store_id: u64,
+    /// The previous report was answered before this one was made.
+    #[prost(bool, tag = "3")]
+    pub follows: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub waits: ::prost::alloc::vec::Vec<LockWait>,
+}
+/// A transaction waits for the lock of another one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockWait {
+    /// Its start.
+    #[prost(uint64, tag = "1")]
+    pub waiter: u64,
+    /// The start of the other one.
+    #[prost(uint64, tag = "2")]
+    pub holder: u64,
+    /// What is locked.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+}
+/// The deadlocks that end when a transaction gives up which waits on the store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportLockWaitsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub deadlocks: ::prost::alloc::vec::Vec<Deadlock>,
+}
+/// Each transaction waits for the next one, and the last for the first, which has to give up.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Deadlock {
+    #[prost(message, repeated, tag = "1")]
+    pub waits: ::prost::alloc::vec::Vec<LockWait>,
+}
 /// Who asks whom.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GreetRequest {
@@ -282,11 +323,11 @@ pub struct JoinResponse {
     pub member_id: u64,
     /// The members there are, itself not among them.
     #[prost(message, repeated, tag = "4")]
-    pub members: ::prost::alloc::vec::Vec<Acquaintance>,
+    pub members: ::prost::alloc::vec::Vec<KnownMember>,
 }
 /// A member, as it is known to the others.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Acquaintance {
+pub struct KnownMember {
     /// Its id.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
@@ -403,7 +444,7 @@ pub struct RegisterResponse {
     pub refusal: ::prost::alloc::string::String,
     /// The members that have registered: it may know too few of them to answer its leader.
     #[prost(message, repeated, tag = "2")]
-    pub members: ::prost::alloc::vec::Vec<Acquaintance>,
+    pub members: ::prost::alloc::vec::Vec<KnownMember>,
 }
 /// Begins an operator on a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1277,6 +1318,33 @@ pub mod placement_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// A store tells which transactions wait there for the locks of others, and learns of deadlocks.
+        pub async fn report_lock_waits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportLockWaitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportLockWaitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/ReportLockWaits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tinykv.placement.Placement", "ReportLockWaits"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1405,6 +1473,16 @@ pub mod placement_server {
             request: tonic::Request<super::RemoveTombstonesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveTombstonesResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// A store tells which transactions wait there for the locks of others, and learns of deadlocks.
+        async fn report_lock_waits(
+            &self,
+            request: tonic::Request<super::ReportLockWaitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportLockWaitsResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2008,6 +2086,51 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveTombstonesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/ReportLockWaits" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportLockWaitsSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::ReportLockWaitsRequest>
+                    for ReportLockWaitsSvc<T> {
+                        type Response = super::ReportLockWaitsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportLockWaitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::report_lock_waits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportLockWaitsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -15,6 +15,11 @@
 //!          10 remove             count:u32 bytes*
 //!          11 expire             ttl_ms:u64 bytes
 //!          12 transaction        (see `transaction`)
+//!          13 to 21              (see `percolator`)
+//!          22 raise safe point   timestamp:u64
+//!          23 drop bodies        count:u32 bytes*
+//!          24 destroy            bytes bytes
+//!          25 locking            (see `locking`)
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -27,9 +32,13 @@
 //! Integers are little-endian. Decoding slices the input and copies nothing; it never panics and
 //! never allocates more than the input is long.
 
+mod locking;
+mod percolator;
 mod transaction;
 
 use bytes::{BufMut, Bytes, BytesMut};
+
+use tinykv_transaction::Timestamp;
 
 use super::{Command, Condition, NewExpiry, Operation, Swap, Write};
 use crate::value::PlacementTime;
@@ -50,6 +59,10 @@ const PUT_IF: u8 = 9;
 const REMOVE: u8 = 10;
 const EXPIRE: u8 = 11;
 const TRANSACTION: u8 = 12;
+const RAISE_SAFE_POINT: u8 = 22;
+const DROP_BODIES: u8 = 23;
+const DESTROY: u8 = 24;
+const LOCKING: u8 = 25;
 
 /// Why bytes are no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -151,6 +164,25 @@ impl Command {
                 out.put_u8(TRANSACTION);
                 transaction::put(out, transaction);
             }
+            Operation::Locking(command) => {
+                out.put_u8(LOCKING);
+                locking::put(out, command);
+            }
+            Operation::Percolator(command) => percolator::put(out, command),
+            Operation::DropBodies(keys) => {
+                out.put_u8(DROP_BODIES);
+                put_len(out, keys.len());
+                keys.iter().for_each(|key| put_bytes(out, key));
+            }
+            Operation::Destroy { start, end } => {
+                out.put_u8(DESTROY);
+                put_bytes(out, start);
+                put_bytes(out, end);
+            }
+            Operation::RaiseSafePoint(safe_point) => {
+                out.put_u8(RAISE_SAFE_POINT);
+                out.put_u64_le(safe_point.0);
+            }
         }
         debug_assert_eq!(
             out.len() - before,
@@ -171,7 +203,9 @@ impl Command {
                 Operation::BatchDelete { keys } | Operation::Remove { keys } => {
                     4 + keys.iter().map(bytes_len).sum::<usize>()
                 }
-                Operation::DeleteRange { start, end } => bytes_len(start) + bytes_len(end),
+                Operation::DeleteRange { start, end } | Operation::Destroy { start, end } => {
+                    bytes_len(start) + bytes_len(end)
+                }
                 Operation::CompareAndSwap {
                     key,
                     expected,
@@ -200,6 +234,10 @@ impl Command {
                     1 + expiry_len + bytes_len(key) + bytes_len(stored)
                 }
                 Operation::Transaction(transaction) => transaction::len(transaction),
+                Operation::Percolator(command) => percolator::len(command),
+                Operation::Locking(command) => locking::len(command),
+                Operation::RaiseSafePoint(_) => 8,
+                Operation::DropBodies(keys) => 4 + keys.iter().map(bytes_len).sum::<usize>(),
             }
     }
 
@@ -252,7 +290,14 @@ impl Command {
                 key: input.bytes()?,
             },
             TRANSACTION => Operation::Transaction(transaction::get(&mut input)?),
-            other => return Err(CommandError::Operation(other)),
+            LOCKING => Operation::Locking(locking::get(&mut input)?),
+            RAISE_SAFE_POINT => Operation::RaiseSafePoint(Timestamp(input.u64()?)),
+            DROP_BODIES => Operation::DropBodies(input.list(Input::bytes)?),
+            DESTROY => Operation::Destroy {
+                start: input.bytes()?,
+                end: input.bytes()?,
+            },
+            kind => Operation::Percolator(percolator::get(kind, &mut input)?),
         };
         match input.0.len() {
             0 => Ok(Command { now, operation }),

@@ -14,12 +14,18 @@ pub mod limits;
 pub mod value;
 
 mod codec;
+pub mod locking;
 pub mod transaction;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+
+pub use tinykv_transaction::Command as Percolator;
+use tinykv_transaction::Timestamp;
+use tinykv_transaction::answer::{Answer, Refusal};
 
 use crate::value::{PlacementTime, ValueError};
 pub use codec::CommandError;
+use locking::{Blocker, Locking};
 use transaction::{Transacted, Transaction};
 
 /// One command of a region's state machine.
@@ -32,7 +38,7 @@ pub struct Command {
     pub operation: Operation,
 }
 
-/// What a command does. All keys are engine keys of one region.
+/// What a command does. All keys are of one region, and engine keys unless it says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Only moves the region's time. Proposed by a reader that met a value which has expired by
@@ -108,11 +114,66 @@ pub enum Operation {
     /// Takes several steps as one. May be proposed from cluster version
     /// [`Operation::TRANSACTION_FROM`] on.
     Transaction(Transaction),
+    /// Takes part in a transaction over all regions. Its keys are those of the users. May be proposed from
+    /// cluster version [`Operation::PERCOLATOR_FROM`] on.
+    Percolator(Percolator),
+    /// Takes part in a transaction on raw keys of several regions. May be proposed from cluster version
+    /// [`Operation::PERCOLATOR_FROM`] on.
+    Locking(Locking),
+    /// Raises the region's safe point: what no reader at or after it needs may go.
+    RaiseSafePoint(Timestamp),
+    /// Removes all transactional keys of a range, with their history and their locks. The bounds are those of the
+    /// user; empty ones are none. What lies behind the region stays.
+    Destroy {
+        /// First key to go.
+        start: Bytes,
+        /// First key to stay.
+        end: Bytes,
+    },
+    /// Removes long values that nobody needs by the region's safe point, with the records that say so, which
+    /// stand at these keys.
+    DropBodies(Vec<Bytes>),
 }
 
 impl Operation {
     /// The first cluster version whose stores all know [`Operation::Transaction`].
     pub const TRANSACTION_FROM: u32 = 3;
+    /// The first cluster version whose stores all know [`Operation::Percolator`].
+    pub const PERCOLATOR_FROM: u32 = 4;
+
+    /// As a command without a time, for another store.
+    pub fn encode(self) -> Bytes {
+        let command = Command {
+            now: PlacementTime(0),
+            operation: self,
+        };
+        let mut encoded = BytesMut::with_capacity(command.encoded_len());
+        command.encode_into(&mut encoded);
+        encoded.freeze()
+    }
+
+    /// The raw keys that it names, to read or write them.
+    pub fn raw_keys(&self) -> Vec<&Bytes> {
+        match self {
+            Operation::Put(Write { key, .. })
+            | Operation::Delete { key }
+            | Operation::CompareAndSwap { key, .. }
+            | Operation::Increment { key, .. }
+            | Operation::Append { key, .. }
+            | Operation::PutIf { key, .. }
+            | Operation::Expire { key, .. } => vec![key],
+            Operation::BatchPut(writes) => writes.iter().map(|write| &write.key).collect(),
+            Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.iter().collect(),
+            Operation::Transaction(transaction) => transaction.keys().collect(),
+            Operation::AdvanceTime
+            | Operation::DeleteRange { .. }
+            | Operation::Percolator(_)
+            | Operation::Locking(_)
+            | Operation::RaiseSafePoint(_)
+            | Operation::Destroy { .. }
+            | Operation::DropBodies(_) => Vec::new(),
+        }
+    }
 
     /// Whether there is nothing to do: an empty batch or range.
     pub fn is_nothing(&self) -> bool {
@@ -214,6 +275,14 @@ pub enum Reply {
     Expiry(Expiry),
     /// The outcome of a transaction.
     Transacted(Transacted),
+    /// The outcome of a command of a transaction over all regions, or why it changed nothing.
+    Percolated(Result<Answer, Vec<Refusal>>),
+    /// The outcome of a command about locks on raw keys.
+    Locking(locking::Answer),
+    /// A key is locked; nothing was changed. The operation can be proposed again when the lock is gone.
+    Blocked(Box<(Blocker, Operation)>),
+    /// The keys of a range are gone as far as the region goes, and it goes on here; empty: nowhere.
+    Destroyed(Bytes),
     /// What is stored under a key that has to be read cannot be read; nothing was changed.
     Unreadable(ValueError),
 }

@@ -4,6 +4,9 @@ use bytes::BytesMut;
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::*;
+use tinykv_transaction::command::{
+    Action, Assertion, Check, CheckStatus, LockKeys, Mutation, Prewrite,
+};
 
 use super::transaction::*;
 use super::*;
@@ -151,10 +154,156 @@ fn transacted() -> impl Strategy<Value = Transacted> {
     ]
 }
 
+fn timestamp() -> impl Strategy<Value = Timestamp> {
+    any::<u64>().prop_map(Timestamp)
+}
+
+fn prewrite() -> impl Strategy<Value = Prewrite> {
+    let assertion = prop_oneof![Just(Assertion::Exists), Just(Assertion::NotExists)];
+    let check = prop_oneof![
+        Just(Check::Conflicts),
+        Just(Check::Locked),
+        Just(Check::Nothing),
+    ];
+    let action = prop_oneof![
+        bytes().prop_map(Action::Put),
+        bytes().prop_map(Action::Insert),
+        Just(Action::Delete),
+        Just(Action::Lock),
+        Just(Action::CheckNotExists),
+    ];
+    let mutation = (bytes(), action, check, of(assertion));
+    let mutation = mutation.prop_map(|(key, action, check, assertion)| Mutation {
+        key,
+        action,
+        check,
+        assertion,
+    });
+    let timestamps = (timestamp(), timestamp(), timestamp(), timestamp());
+    let rest = (any::<(u64, u64, bool, bool)>(), bytes());
+    let keys = (vec(bytes(), 0..3), vec(mutation, 0..4));
+    (timestamp(), timestamps, rest, keys).prop_map(|(start, times, (rest, primary), keys)| {
+        Prewrite {
+            start,
+            primary,
+            ttl_ms: rest.0,
+            size: rest.1,
+            for_update: times.0,
+            min_commit: times.1,
+            max_commit: times.2,
+            chosen: times.3,
+            is_one_phase: rest.2,
+            is_async: rest.3,
+            secondaries: keys.0,
+            mutations: keys.1,
+        }
+    })
+}
+
+fn check_status() -> impl Strategy<Value = CheckStatus> {
+    let flags = any::<(bool, bool, bool, bool)>();
+    let timestamps = (timestamp(), timestamp(), timestamp());
+    (timestamps, bytes(), flags).prop_map(|((start, caller, now), primary, flags)| CheckStatus {
+        start,
+        primary,
+        caller,
+        now,
+        rolls_back_missing: flags.0,
+        is_forced_sync: flags.1,
+        is_about_pessimistic: flags.2,
+        verifies_primary: flags.3,
+    })
+}
+
+fn lock_keys() -> impl Strategy<Value = LockKeys> {
+    let timestamps = (timestamp(), timestamp(), timestamp());
+    let assertion = prop_oneof![Just(Assertion::Exists), Just(Assertion::NotExists)];
+    let keys = vec((bytes(), of(assertion)), 0..4);
+    (timestamps, any::<(u64, bool)>(), bytes(), keys).prop_map(|(times, rest, primary, keys)| {
+        LockKeys {
+            start: times.0,
+            primary,
+            ttl_ms: rest.0,
+            for_update: times.1,
+            min_commit: times.2,
+            only_if_exists: rest.1,
+            keys,
+        }
+    })
+}
+
+fn percolator() -> impl Strategy<Value = Percolator> {
+    let point = (1..=u64::MAX).prop_map(Timestamp);
+    let ending = || (timestamp(), timestamp(), vec(bytes(), 0..4));
+    prop_oneof![
+        4 => prewrite().prop_map(Percolator::Prewrite),
+        1 => lock_keys().prop_map(Percolator::LockKeys),
+        1 => check_status().prop_map(Percolator::CheckStatus),
+        1 => ending().prop_map(|(start, commit, keys)| Percolator::Commit { start, commit, keys }),
+        1 => ending().prop_map(|(start, _, keys)| Percolator::RollBack { start, keys }),
+        1 => ending().prop_map(|(start, _, keys)| Percolator::CheckSecondaries { start, keys }),
+        1 => ending().prop_map(|(start, for_update, keys)| Percolator::UnlockKeys {
+            start,
+            for_update,
+            keys,
+        }),
+        1 => (of(point), ending()).prop_map(|(commit, (start, _, keys))| Percolator::Resolve {
+            start,
+            commit,
+            keys,
+        }),
+        1 => (bytes(), any::<u64>()).prop_map(|(primary, ttl_ms)| Percolator::Heartbeat {
+            start: Timestamp(ttl_ms / 2),
+            primary,
+            ttl_ms,
+        }),
+    ]
+}
+
+fn locking() -> impl Strategy<Value = crate::locking::Locking> {
+    use crate::locking::{Claim, Decision, Intent, Locking, Owner, Preparation, Serial};
+    let serial = || any::<u64>().prop_map(Serial);
+    let owner = || (bytes(), serial()).prop_map(|(primary, serial)| Owner { primary, serial });
+    let claim = |(key, needs_payload)| Claim { key, needs_payload };
+    let claims = || vec((bytes(), any::<bool>()).prop_map(claim), 0..4);
+    let put = bytes().prop_map(|it| Intent::Put(crate::value::StoredValue::encode_plain(&it)));
+    let intent = prop_oneof![Just(Intent::Keep), Just(Intent::Delete), put];
+    let lock = (bytes(), serial(), intent).prop_map(|(key, serial, intent)| Preparation {
+        key,
+        serial,
+        intent,
+    });
+    let decisions = vec![
+        Decision::Ask,
+        Decision::Commit,
+        Decision::RollBack,
+        Decision::Forget,
+    ];
+    let finish = |(owner, is_committed, keys)| Locking::Finish {
+        owner,
+        is_committed,
+        keys,
+    };
+    prop_oneof![
+        (any::<u64>(), claims()).prop_map(|(nonce, claims)| Locking::Begin { nonce, claims }),
+        (owner(), claims()).prop_map(|(owner, claims)| Locking::Lock { owner, claims }),
+        vec(lock, 0..4).prop_map(Locking::Prepare),
+        (owner(), proptest::sample::select(decisions))
+            .prop_map(|(owner, it)| Locking::Decide(owner, it)),
+        (owner(), any::<bool>(), vec(bytes(), 0..4)).prop_map(finish),
+        serial().prop_map(Locking::Clear),
+    ]
+}
+
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         5 => update(),
         5 => transaction().prop_map(Operation::Transaction),
+        9 => percolator().prop_map(Operation::Percolator),
+        6 => locking().prop_map(Operation::Locking),
+        1 => timestamp().prop_map(Operation::RaiseSafePoint),
+        1 => vec(bytes(), 0..5).prop_map(Operation::DropBodies),
+        1 => (bytes(), bytes()).prop_map(|(start, end)| Operation::Destroy { start, end }),
         1 => Just(Operation::AdvanceTime),
         1 => write().prop_map(Operation::Put),
         1 => bytes().prop_map(|key| Operation::Delete { key }),
@@ -208,7 +357,7 @@ proptest! {
     #[test]
     fn any_bytes_decode_to_themselves_or_are_refused(
         tail in vec(any::<u8>(), 0..64),
-        kind in 0_u8..13,
+        kind in 0_u8..26,
     ) {
         let input = Bytes::from([&[1, 0, 0, 0, 0, 0, 0, 0, 0, kind][..], &tail].concat());
         if let Ok(command) = Command::decode(&input) {

@@ -5,10 +5,12 @@
 //! stored forbids changes nothing and does not keep the others from being taken.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::{Command, Operation};
+use super::Operation;
+use crate::locking::Claim;
 use crate::value::{PlacementTime, StoredValue};
 
 /// Steps, and what they rest on.
@@ -186,19 +188,33 @@ impl Transaction {
 
     /// As a command whose keys are those of the clients, for another store.
     pub fn encode(self) -> Bytes {
-        let command = Command {
-            now: PlacementTime(0),
-            operation: Operation::Transaction(self),
-        };
-        let mut encoded = BytesMut::with_capacity(command.encoded_len());
-        command.encode_into(&mut encoded);
-        encoded.freeze()
+        Operation::Transaction(self).encode()
     }
 
     /// All keys it reads or writes; some perhaps more than once.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let expected = self.expected.iter().map(|expected| &expected.key);
         expected.chain(self.steps.iter().flat_map(Step::keys))
+    }
+
+    /// Each of its keys once, ascending.
+    pub fn claims(&self) -> Vec<Claim> {
+        let mut claims: BTreeMap<&Bytes, bool> = self.keys().map(|key| (key, false)).collect();
+        let reading = self.steps.iter().filter(|step| {
+            step.tells_payload
+                || matches!(step.when, When::IfIs(_))
+                || !matches!(
+                    step.change,
+                    Change::Read | Change::Put { .. } | Change::Remove
+                )
+        });
+        claims.extend(reading.map(|step| (&step.key, true)));
+        claims.extend(self.expected.iter().map(|it| (&it.key, true)));
+        let claim = |(key, needs_payload): (&Bytes, bool)| Claim {
+            key: key.clone(),
+            needs_payload,
+        };
+        claims.into_iter().map(claim).collect()
     }
 
     /// Gives every key another form.
@@ -241,5 +257,10 @@ impl Step {
             _ => None,
         };
         std::iter::once(&self.key).chain(other)
+    }
+
+    /// The keys it may change.
+    pub fn written_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys().filter(|_| self.change != Change::Read)
     }
 }

@@ -51,18 +51,21 @@
 mod engine;
 mod error;
 mod job;
+mod maintenance;
 mod open;
 mod options;
 mod standalone;
-mod upkeep;
 
 pub use engine::Engine;
 pub use error::{EngineError, ErrorKind};
 pub use job::Job;
+pub use maintenance::Maintenance;
 pub use open::{GroupRecovery, Recovery};
 pub use options::{EngineOptions, StandaloneOptions};
 pub use standalone::{Direction, Durability, Scan, Standalone, StandaloneSnapshot};
-pub use upkeep::Upkeep;
+/// The former name of [`Maintenance`].
+#[deprecated(note = "renamed to `Maintenance`")]
+pub type Upkeep = Maintenance;
 
 pub use bytes::Bytes;
 pub use tinykv_env::{Env, OsEnv};

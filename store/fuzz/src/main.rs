@@ -1,10 +1,22 @@
-//! libFuzzer over everything that decodes what stands in the files of a store.
+//! libFuzzer over everything that decodes what stands in the files of a store, or what strangers send.
 //!
 //! `./run TARGET SECONDS` (in this folder) builds it and runs one target on its corpus; the ordinary
 //! tests of `tinykv-wal` and `tinykv-lsm` replay the corpora. `TINYKV_FUZZ_TARGET` names the target,
 //! `TINYKV_FUZZ_SEED` a file to write its seed to.
 
 #![no_main]
+
+mod strangers;
+
+// By path: their crates would bring the whole network stack into this build.
+#[path = "../../../proto/tls/src/certificate.rs"]
+mod certificate;
+#[path = "../../redis/src/inline.rs"]
+mod inline;
+#[path = "../../redis/src/number.rs"]
+mod number;
+#[path = "../../redis/src/splitter.rs"]
+mod splitter;
 
 use std::sync::LazyLock;
 
@@ -18,6 +30,7 @@ fn targets() -> Vec<Target> {
     let lsm = lsm.map(|target| (target.name, target.run, target.seed));
     let wal = tinykv_wal::fuzzing::TARGETS.iter();
     lsm.chain(wal.map(|target| (target.name, target.run, target.seed)))
+        .chain(strangers::TARGETS)
         .collect()
 }
 

@@ -20,7 +20,7 @@ use crate::codec::{Reader, put_bytes};
 use crate::table::fuzz;
 use crate::tombstone::Fragments;
 use crate::version::{
-    FileContext, FileMeta, Graveyard, ManifestState, TableFile, Version, VersionEdit,
+    FileContext, FileMeta, ManifestState, ObsoleteFiles, TableFile, Version, VersionEdit,
 };
 
 pub use target::Target;
@@ -108,7 +108,7 @@ fn check_levels(state: &ManifestState) {
             env: SimEnv::new(1).shared(),
             dir: PathBuf::from("/none"),
             cache: Arc::new(BlockCache::new(0, 4096)),
-            graveyard: Graveyard::default(),
+            obsolete_files: ObsoleteFiles::default(),
             changes: Changes::default(),
         })
     });

@@ -44,6 +44,33 @@ struct Placement {
     _claims: Vec<RangeClaim>,
 }
 
+/// Keeps merges within level 0 from passing the tables of an ingest before they are there.
+struct Pending<'a> {
+    inner: &'a Inner,
+    from: u64,
+}
+
+impl Pending<'_> {
+    /// To be called before the ingest's sequences are reserved.
+    fn new(inner: &Inner) -> Pending<'_> {
+        let mut jobs = inner.jobs.lock();
+        let state = inner.state();
+        let newest = state.version.level(0).first();
+        let from = newest.map_or(0, |file| file.meta().largest_sequence) + 1;
+        jobs.ingests.push(from);
+        Pending { inner, from }
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        let ingests = &mut self.inner.jobs.lock().ingests;
+        if let Some(at) = ingests.iter().position(|from| *from == self.from) {
+            ingests.swap_remove(at);
+        }
+    }
+}
+
 /// See the module. The caller writes nothing into the ranges while this runs.
 pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
     inner.check()?;
@@ -58,6 +85,7 @@ pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
     let origin = ingest.applied.map(|(origin, _)| origin);
     flush_overlapping(inner, &ranges, origin)?;
     let placement = place(inner, &drops, &tables);
+    let _pending = Pending::new(inner);
     let sequences = inner.reserve_for_ingest(ingest.applied)?;
     let mut created = Vec::new();
     let built = build(inner, &tables, &placement, sequences, &mut created);
@@ -148,8 +176,17 @@ fn flush_overlapping(
         origin.is_some_and(|origin| memtable.mentions(origin))
             || ranges.iter().any(|r| memtable.overlaps(&r.start, &r.end))
     });
+    // Ingested tables are not merged with each other while a memtable is older than they are.
+    let (tables, from) = (state.version.level(0).iter(), state.unflushed_from());
+    let ahead = tables
+        .filter(|file| file.meta().largest_sequence >= from)
+        .count();
     drop(state);
-    if overlapped { inner.flush() } else { Ok(()) }
+    if overlapped || ahead >= inner.options.l0_compaction_files {
+        inner.flush()
+    } else {
+        Ok(())
+    }
 }
 
 /// Decides where everything goes and keeps compactions away from there.

@@ -72,6 +72,8 @@ enum Work {
 /// What is being worked on.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
+    /// For each ingest under way a sequence that is not above its own.
+    pub(crate) ingests: Vec<u64>,
     /// Whether a flush is claimed; there is one at a time, for they happen in order.
     pub(crate) flushing: bool,
     /// Compactions and ingests, by claim.
@@ -217,9 +219,14 @@ fn join(
 pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     let room = space::room(inner);
     let mut jobs = inner.jobs.lock();
-    let compaction = begin(inner, &mut jobs, room, |inner, version, busy, room| {
-        compaction::pick_small(version, &inner.options, busy, room)
-    })?;
+    let compaction = begin(
+        inner,
+        &mut jobs,
+        room,
+        |inner, version, busy, room, pending_from| {
+            compaction::pick_small(version, &inner.options, busy, room, pending_from)
+        },
+    )?;
     drop(jobs);
     let work = Work::Compaction {
         compaction,
@@ -232,9 +239,15 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
 }
 
 /// What is due, or else what is to go through the compaction filter again.
-fn pick_any(inner: &Inner, version: &Version, busy: &[&Busy], room: u64) -> Option<Choice> {
+fn pick_any(
+    inner: &Inner,
+    version: &Version,
+    busy: &[&Busy],
+    room: u64,
+    pending_from: u64,
+) -> Option<Choice> {
     let pick = |room| {
-        compaction::pick(version, &inner.options, busy, room).or_else(|| {
+        compaction::pick(version, &inner.options, busy, room, pending_from).or_else(|| {
             let before = inner.revisit_before.load(Ordering::Relaxed);
             compaction::pick_old(version, &inner.options, busy, room, before)
         })
@@ -251,12 +264,18 @@ fn begin(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
     room: u64,
-    pick: impl Fn(&Inner, &Version, &[&Busy], u64) -> Option<Choice>,
+    pick: impl Fn(&Inner, &Version, &[&Busy], u64, u64) -> Option<Choice>,
 ) -> Option<Arc<Compaction>> {
-    let version = inner.state().version.clone();
+    let state = inner.state();
+    let version = state.version.clone();
+    let pending_from = jobs
+        .ingests
+        .iter()
+        .copied()
+        .fold(state.unflushed_from(), u64::min);
     let under_way: u64 = jobs.busy.values().map(|busy| busy.output_bytes).sum();
     let room = room.saturating_sub(under_way);
-    let choice = pick(inner, &version, &jobs.busy_list(), room)?;
+    let choice = pick(inner, &version, &jobs.busy_list(), room, pending_from)?;
     let claim = jobs.claim(inner, choice.busy());
     let compaction = Arc::new(Compaction::new(choice, version, claim));
     jobs.shared.retain(|shared| shared.strong_count() > 0);
@@ -266,7 +285,7 @@ fn begin(
 
 /// The removal of files nobody names.
 pub(crate) fn plan_purge(inner: &Arc<Inner>) -> Option<Job> {
-    (!inner.context.graveyard.is_empty()).then(|| Job {
+    (!inner.context.obsolete_files.is_empty()).then(|| Job {
         inner: inner.clone(),
         work: Work::Purge,
     })

@@ -46,6 +46,8 @@ pub(crate) struct Memtable {
     fragments: ArcSwap<Fragments>,
     /// Memory it takes, about.
     bytes: AtomicU64,
+    /// The oldest sequence in it; `u64::MAX` while empty.
+    first_sequence: AtomicU64,
     /// The newest sequence in it; 0 while empty.
     last_sequence: AtomicU64,
     /// Deletes of single keys in it.
@@ -76,11 +78,13 @@ impl fmt::Debug for Memtable {
 }
 
 impl Memtable {
-    pub(crate) fn new() -> Memtable {
+    /// A memtable that is full at about this size.
+    pub(crate) fn new(bytes: u64) -> Memtable {
         Memtable {
-            list: Arc::new(SkipList::new()),
+            list: Arc::new(SkipList::new(bytes)),
             fragments: ArcSwap::from_pointee(Fragments::default()),
             bytes: AtomicU64::new(0),
+            first_sequence: AtomicU64::new(u64::MAX),
             last_sequence: AtomicU64::new(0),
             deletes: AtomicU64::new(0),
             rest: Mutex::new(None),
@@ -92,6 +96,9 @@ impl Memtable {
     /// Adds a batch whose operations get the sequences from `first` on; says whether one deletes.
     pub(crate) fn insert(&self, batch: &WriteBatch, first: u64) -> bool {
         let before = self.bytes();
+        if before == 0 && !batch.operations().is_empty() {
+            self.first_sequence.store(first, Ordering::Release);
+        }
         let mut bytes = before;
         let mut deletes = 0;
         let mut fragments: Option<Fragments> = None;
@@ -139,6 +146,10 @@ impl Memtable {
     /// Walks its keys.
     pub(crate) fn iter(&self) -> skiplist::Iter {
         skiplist::Iter::new(self.list.clone())
+    }
+
+    pub(crate) fn first_sequence(&self) -> u64 {
+        self.first_sequence.load(Ordering::Acquire)
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -244,13 +255,9 @@ impl Memtable {
     }
 
     /// The newest version at or before the sequence of `seek`, which is the user key's seek key.
-    pub(crate) fn get(&self, user: &[u8], seek: &[u8]) -> Option<Found> {
-        let entry = self.list.seek(seek)?;
-        let internal = entry.key();
-        if key::user(internal) != user {
-            return None;
-        }
-        let (sequence, kind) = key::split_trailer(internal)?;
+    pub(crate) fn get(&self, seek: &[u8]) -> Option<Found> {
+        let entry = self.list.get(seek)?;
+        let (sequence, kind) = key::split_trailer(entry.key())?;
         let value = (kind == Kind::Put as u8).then(|| entry.value());
         Some(Found { sequence, value })
     }

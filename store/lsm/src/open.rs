@@ -24,8 +24,8 @@ use crate::space::Space;
 use crate::statistics::Counters;
 use crate::tree::{Inner, Writer};
 use crate::version::{
-    CURRENT_TMP, FileContext, Graveyard, Manifest, ManifestState, Recovered, TableFile, Version,
-    is_manifest_name, manifest_name, recover, table_path,
+    CURRENT_TMP, FileContext, Manifest, ManifestState, ObsoleteFiles, Recovered, TableFile,
+    Version, is_manifest_name, manifest_name, recover, table_path,
 };
 use crate::{LsmError, LsmOptions};
 
@@ -53,7 +53,7 @@ pub(crate) fn open(
                 .with_files_max(options.open_tables_max),
         ),
         dir: dir.to_owned(),
-        graveyard: Graveyard::default(),
+        obsolete_files: ObsoleteFiles::default(),
         changes: Changes::default(),
         env,
     });
@@ -91,7 +91,7 @@ pub(crate) fn open(
     }
     Ok(Arc::new(Inner {
         state: ArcSwap::from_pointee(SuperVersion {
-            active: Arc::new(Memtable::new()),
+            active: Arc::new(Memtable::new(options.memtable_bytes_max)),
             immutables: Vec::new(),
             version: Arc::new(version),
             floor: last_sequence,

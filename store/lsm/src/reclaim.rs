@@ -169,7 +169,7 @@ impl Inner {
             let path = table_path(&context.dir, *number);
             if context.env.remove_file(&path).is_err() {
                 // It stays due; a purge job will say why.
-                context.graveyard.push(path);
+                context.obsolete_files.push(path);
             }
         }
     }
@@ -177,9 +177,9 @@ impl Inner {
     /// Removes files that no version names any more; those that cannot be removed stay due.
     pub(crate) fn purge(&self) -> Result<(), LsmError> {
         let mut result = Ok(());
-        for path in self.context.graveyard.take() {
+        for path in self.context.obsolete_files.take() {
             if let Err(error) = self.context.env.remove_file(&path) {
-                self.context.graveyard.push(path);
+                self.context.obsolete_files.push(path);
                 result = Err(error.into());
             } else {
                 self.space.on_freed();

@@ -38,7 +38,7 @@ impl Inner {
         let mut manifest = self.manifest.lock();
         manifest.let_go(files);
         for path in manifest.take_unneeded() {
-            self.context.graveyard.push(path);
+            self.context.obsolete_files.push(path);
         }
     }
 

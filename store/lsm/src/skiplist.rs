@@ -6,6 +6,7 @@
 //! what is older was whole, in both directions, before their snapshot was taken.
 
 mod entries;
+mod index;
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -18,6 +19,7 @@ use tinykv_sync::{Mutex, MutexGuard};
 
 use crate::key::{self, TRAILER_BYTES};
 use entries::{Entries, Place};
+use index::Index;
 
 /// Levels at most. An entry is on the next one with a chance of one in four, so these are enough for
 /// sixteen million.
@@ -29,6 +31,7 @@ pub(crate) struct SkipList {
     head: Place,
     /// Levels that have entries.
     height: AtomicUsize,
+    index: Index,
     writer: Mutex<Writer>,
 }
 
@@ -36,7 +39,7 @@ pub(crate) struct SkipList {
 struct Writer {
     entries: Entries,
     random: u64,
-    /// On each level the last entry up to the one that was added last.
+    /// On each level the last entry up to the one that was added last without the help of the index.
     before: [Place; HEIGHT_MAX],
 }
 
@@ -47,12 +50,14 @@ impl fmt::Debug for SkipList {
 }
 
 impl SkipList {
-    pub(crate) fn new() -> SkipList {
+    /// A list that will grow to about this size.
+    pub(crate) fn new(bytes: u64) -> SkipList {
         let mut entries = Entries::new();
         let (head, _) = entries.add(HEIGHT_MAX, [&[], &[]], &Bytes::new());
         SkipList {
             head,
             height: AtomicUsize::new(1),
+            index: Index::new(bytes),
             writer: Mutex::new(Writer {
                 entries,
                 random: 0x9E37_79B9_7F4A_7C15,
@@ -71,8 +76,23 @@ impl SkipList {
 
     /// The first entry at or after an internal key.
     pub(crate) fn seek(&self, internal: &[u8]) -> Option<Entry<'_>> {
-        let before = self.find(internal, |_, _| ());
-        before.next(0).map(Entry::new)
+        let mut next = self.find(internal, |_, _| ()).next(0)?;
+        // The writer may have added smaller keys there since the search.
+        while key::compare(next.key(), internal).is_lt() {
+            next = next.next(0)?;
+        }
+        Some(Entry::new(next))
+    }
+
+    /// The same if that entry is of the same user key. The versions of a key have to be added oldest first.
+    pub(crate) fn get(&self, internal: &[u8]) -> Option<Entry<'_>> {
+        let user = key::user(internal);
+        let latest = self.index.candidate(user)?;
+        if key::user(latest.key()) == user && key::compare(latest.key(), internal).is_ge() {
+            return Some(Entry::new(latest));
+        }
+        self.seek(internal)
+            .filter(|entry| key::user(entry.key()) == user)
     }
 
     fn last(&self) -> Option<Place> {
@@ -94,6 +114,8 @@ impl SkipList {
             while let Some(next) = place.next(level)
                 && Some(next) != behind
             {
+                // The entry that is compared next if this one is too far.
+                place.prefetch_next(level.saturating_sub(1));
                 if key::compare(next.key(), internal) != Ordering::Less {
                     behind = Some(next);
                     break;
@@ -124,6 +146,19 @@ impl ListWriter<'_> {
         let height = writer.choose_height();
         let (new, bytes) = writer.entries.add(height, [user, &trailer], value);
         if !writer.follows(list.head, new.key()) {
+            // Three of four new versions are on the lowest level alone, right before the one that they replace.
+            if height == 1
+                && let Some(next) = list.index.candidate(user)
+                && key::compare(new.key(), next.key()).is_lt()
+                && let Some(previous) = next.previous()
+                && key::compare(previous.key(), new.key()).is_lt()
+            {
+                new.set_previous(previous);
+                previous.insert_behind(0, new);
+                next.set_previous(new);
+                list.index.add(user, new);
+                return bytes;
+            }
             let before = &mut writer.before;
             list.find(new.key(), |level, place| before[level] = place);
         }
@@ -139,6 +174,7 @@ impl ListWriter<'_> {
         if let Some(next) = next {
             next.set_previous(new);
         }
+        list.index.add(user, new);
         bytes
     }
 }
@@ -230,7 +266,7 @@ impl Iter {
 
     /// Goes to the first entry at or after an internal key.
     pub(crate) fn seek(&mut self, internal: &[u8]) {
-        self.at = self.list.find(internal, |_, _| ()).next(0);
+        self.at = self.list.seek(internal).map(|entry| entry.place);
     }
 
     /// Goes to the last entry before an internal key.

@@ -33,6 +33,13 @@ pub(crate) struct SuperVersion {
 }
 
 impl SuperVersion {
+    /// The oldest sequence that is in a memtable; `u64::MAX` if there is none.
+    pub(crate) fn unflushed_from(&self) -> u64 {
+        self.memtables()
+            .map(|it| it.first_sequence())
+            .fold(u64::MAX, u64::min)
+    }
+
     /// All memtables, newest first.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         std::iter::once(&self.active).chain(&self.immutables)
@@ -41,7 +48,7 @@ impl SuperVersion {
     /// The tables alone.
     pub(crate) fn without_memtables(&self) -> SuperVersion {
         SuperVersion {
-            active: Arc::new(Memtable::new()),
+            active: Arc::new(Memtable::new(0)),
             immutables: Vec::new(),
             version: Arc::clone(&self.version),
             floor: self.floor,
@@ -232,7 +239,7 @@ impl Snapshot {
     fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Option<Cached> {
         for memtable in self.state.memtables() {
             asked.cover = asked.cover.max(memtable.cover(asked.user, self.sequence));
-            if let Some(found) = memtable.get(asked.user, &asked.seek) {
+            if let Some(found) = memtable.get(&asked.seek) {
                 return Some(decide(found.sequence, found.value, asked.cover));
             }
             if asked.cover > 0 {

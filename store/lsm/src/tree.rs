@@ -421,7 +421,7 @@ impl Inner {
         let old = self.state();
         let immutables = std::iter::once(&old.active).chain(&old.immutables);
         self.state.store(Arc::new(SuperVersion {
-            active: Arc::new(Memtable::new()),
+            active: Arc::new(Memtable::new(self.options.memtable_bytes_max)),
             immutables: immutables.cloned().collect(),
             version: old.version.clone(),
             floor: old.floor,
@@ -563,7 +563,7 @@ impl Inner {
         manifest.let_go(old.take_unneeded());
         manifest.let_go([context.dir.join(manifest_name(old.number()))]);
         for path in manifest.take_unneeded() {
-            context.graveyard.push(path);
+            context.obsolete_files.push(path);
         }
         Ok(())
     }

@@ -5,10 +5,11 @@
 //! logged once in a while.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 use tonic::transport::server::TcpIncoming;
@@ -17,6 +18,20 @@ use tonic::transport::server::TcpIncoming;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Failures within this time after one that was logged are only counted.
 const QUIET: Duration = Duration::from_secs(10);
+
+/// Connections that the system queues. Beyond them a client waits a second to try again.
+const BACKLOG: u32 = 4096;
+
+/// Binds a port with room for many clients that connect at once.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
 
 /// Takes the connections of one port.
 #[derive(Debug)]

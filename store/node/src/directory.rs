@@ -10,10 +10,10 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use tinykv_raft::{GroupId, PeerId, Term};
-use tinykv_replica::{Region, RegionChange, RegionState};
+use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
 use tokio::sync::watch;
 
-use crate::lease::LeaseCell;
+use crate::lease::{Lease, LeaseCell};
 use crate::traffic::Traffic;
 
 /// What is known of one group that lives here.
@@ -54,6 +54,12 @@ impl RegionEntry {
     /// What is read and written of it here.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
+    }
+
+    /// Looks at what its state machine keeps in the region's state; that is nothing before the first state.
+    pub fn machine<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
+        let view = self.view.load();
+        look(view.state.as_ref().map_or(&[], |state| &state.machine))
     }
 
     /// What is known of it now.
@@ -111,7 +117,7 @@ impl Directory {
         tables.by_group.values().filter(leads).count()
     }
 
-    /// Hears of every change from now on. Leases come and go unheard.
+    /// Hears of every change from now on. Leases and the states of machines change unheard.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -131,6 +137,7 @@ impl Directory {
     pub fn apply(&self, change: &RegionChange) {
         match change {
             RegionChange::Region { peer, state } => self.put_region(*peer, state),
+            RegionChange::Machine(state) => return self.put_machine(state),
             RegionChange::Leader {
                 group,
                 peer,
@@ -155,6 +162,41 @@ impl Directory {
         self.changes.send_replace(());
     }
 
+    /// Ends the lease of a group: later reads ask its shard.
+    pub fn void_lease(&self, group: GroupId) {
+        if let Some(entry) = self.group(group) {
+            entry.lease.publish(None);
+        }
+    }
+
+    /// Fills or extends a lease with the region as it stands here. Whether reads were served in it since it
+    /// was extended last.
+    pub fn grant_lease(&self, lease: &Granted) -> bool {
+        let Some(entry) = self.group(lease.group) else {
+            return false;
+        };
+        let view = entry.view();
+        let Some(state) = &view.state else {
+            return false;
+        };
+        assert_eq!(
+            state.region.epoch, lease.epoch,
+            "group {}: a lease of another epoch than the published region's",
+            lease.group
+        );
+        let region = match entry.lease.load() {
+            Some(before) if *before.region == state.region => Arc::clone(&before.region),
+            _ => Arc::new(state.region.clone()),
+        };
+        entry.lease.publish(Some(Lease {
+            term: lease.term,
+            peer: view.peer,
+            region,
+            valid_until: lease.valid_until,
+        }));
+        entry.lease.take_is_read()
+    }
+
     fn put_region(&self, peer: PeerId, state: &Arc<RegionState>) {
         let group = state.region.id;
         let before = self.group(group).map(|entry| entry.view.load_full());
@@ -173,6 +215,17 @@ impl Directory {
             },
         };
         self.put_view(group, view);
+    }
+
+    fn put_machine(&self, state: &Arc<RegionState>) {
+        let Some(entry) = self.group(state.region.id) else {
+            return;
+        };
+        let mut view = RegionView::clone(&entry.view.load());
+        if let Some(published) = &mut view.state {
+            *published = Arc::clone(state);
+            entry.view.store(Arc::new(view));
+        }
     }
 
     fn put_view(&self, group: GroupId, view: RegionView) {

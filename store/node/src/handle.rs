@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_lsm::{Lsm, Snapshot};
+use tinykv_lsm::Lsm;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{
     AdminAction, AdminRequest, Birth, BusyReason, Command, Doubt, Event, GroupStatus, Outcome,
@@ -14,16 +14,15 @@ use tinykv_replica::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::admission::{Admission, Verdict};
 use crate::checksum::Checksums;
 use crate::directory::Directory;
 use crate::identity::Identity;
 use crate::inbox::Refused;
-use crate::lease::{Lease, NotInLease, read_in_lease};
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;
 use crate::shards::Shards;
 use crate::slowness::Latencies;
+use crate::throttle::{Throttle, Verdict};
 use crate::transport::{Transport, Unreachable};
 
 /// What a refused asker is told to wait when a shard has too many requests.
@@ -40,8 +39,10 @@ pub struct Target {
     pub peer: Option<PeerId>,
     /// The term in which a command is valid, if the asker says.
     pub term: Option<Term>,
-    /// On the node's clock ([`NodeHandle::now`]): not proposed at or after it, answered by then.
+    /// On the node's clock ([`NodeHandle::now`]): not proposed at or after it.
     pub deadline: Duration,
+    /// Answered by then; see [`Proposal::answer_by`].
+    pub answer_by: Duration,
 }
 
 /// Figures of a node for metrics and heartbeats.
@@ -56,7 +57,7 @@ pub struct NodeFigures {
     /// Raft messages sent, those included that were dropped or lost.
     pub transport_sent: u64,
     /// Groups that sleep.
-    pub asleep: usize,
+    pub hibernating: usize,
 }
 
 /// A running node as its services see it. Cheap to clone; valid after the node's end, when
@@ -72,13 +73,13 @@ pub(crate) struct Inner<S: StateMachine> {
     pub(crate) pool: Pool,
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) admission: Arc<Admission>,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) shards: Arc<Shards<S>>,
     pub(crate) transport: Transport,
     pub(crate) record_bytes_max: usize,
     pub(crate) last_waiter: AtomicU64,
     pub(crate) metrics: NodeMetrics,
-    pub(crate) asleep: Arc<watch::Sender<usize>>,
+    pub(crate) hibernating: Arc<watch::Sender<usize>>,
 }
 
 impl<S: StateMachine> Clone for NodeHandle<S> {
@@ -127,19 +128,19 @@ impl<S: StateMachine> NodeHandle<S> {
 
     /// Whether the disk is nearly full, so that writes which need space should be refused (D8).
     pub fn disk_is_low(&self) -> bool {
-        self.inner.admission.disk_is_low()
+        self.inner.throttle.disk_is_low()
     }
 
     /// Whether there has been no room for writes for a while. Then this process leads only what no other
     /// one can lead.
     pub fn is_out_of_space(&self) -> bool {
-        self.inner.admission.is_out_of_space()
+        self.inner.throttle.is_out_of_space()
     }
 
     /// Whether there has been no room for so long that other processes lead by now what they can lead.
     /// Before that a write that is refused here may succeed a moment later elsewhere.
     pub fn shortage_lasts(&self) -> bool {
-        self.inner.admission.shortage_lasts()
+        self.inner.throttle.shortage_lasts()
     }
 
     /// The longest command ([`Command::len`]) the log can hold, in bytes.
@@ -155,7 +156,7 @@ impl<S: StateMachine> NodeHandle<S> {
                 problem: "the command is larger than the log can hold",
             });
         }
-        match self.inner.admission.command() {
+        match self.inner.throttle.command() {
             Verdict::After(Duration::ZERO) => {}
             Verdict::After(delay) => tokio::time::sleep(delay).await,
             Verdict::Busy { reason, wait } => {
@@ -170,6 +171,7 @@ impl<S: StateMachine> NodeHandle<S> {
                 term: target.term,
                 command,
                 deadline: target.deadline,
+                answer_by: target.answer_by,
                 waiter,
             })
         };
@@ -194,25 +196,6 @@ impl<S: StateMachine> NodeHandle<S> {
             })
         };
         self.ask(target.group, request).await
-    }
-
-    /// Takes a snapshot that may be read under the group's lease, without crossing to another
-    /// thread. `fits` says whether keys, epoch, term and peer of the request fit the lease.
-    ///
-    /// # Errors
-    /// When there is no such lease: ask [`NodeHandle::read`].
-    pub fn read_in_lease(
-        &self,
-        group: GroupId,
-        fits: impl FnOnce(&Lease) -> bool,
-    ) -> Result<Snapshot, NotInLease> {
-        let entry = self.inner.directory.group(group).ok_or(NotInLease)?;
-        read_in_lease(
-            entry.lease(),
-            fits,
-            || self.inner.lsm.snapshot(),
-            || self.inner.env.now(),
-        )
     }
 
     /// Asks a leader for a change of membership, a transfer of leadership or a command of the
@@ -299,8 +282,8 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// How many groups sleep here: they cost neither ticks nor messages. Hears of every change.
-    pub fn asleep(&self) -> watch::Receiver<usize> {
-        self.inner.asleep.subscribe()
+    pub fn hibernating(&self) -> watch::Receiver<usize> {
+        self.inner.hibernating.subscribe()
     }
 
     /// A picture of one group; `None` if it does not live here.
@@ -359,11 +342,11 @@ impl<S: StateMachine> NodeHandle<S> {
     pub fn figures(&self) -> NodeFigures {
         let inboxes = self.inner.shards.all();
         NodeFigures {
-            log_queue_bytes: self.inner.admission.log_queue_bytes(),
+            log_queue_bytes: self.inner.throttle.log_queue_bytes(),
             inbox_dropped: inboxes.iter().map(|inbox| inbox.dropped()).sum(),
             transport_dropped: self.inner.transport.dropped(),
             transport_sent: self.inner.transport.sent(),
-            asleep: *self.inner.asleep.borrow(),
+            hibernating: *self.inner.hibernating.borrow(),
         }
     }
 

@@ -361,7 +361,7 @@ fn write(env: &dyn Env, path: &Path, identity: &Identity, content: &Content) -> 
 }
 
 /// Replaces a file as a whole: new file, sync, rename, directory sync.
-fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Result<()> {
+pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Result<()> {
     let text = format!("{body}\n{}\n", checksum_line(body));
     let new = dir.join(format!("{name}{NEW}"));
     if env.exists(&new)? {
@@ -375,7 +375,7 @@ fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Resul
 }
 
 /// What [`write_checked`] wrote; `None` if there is no such file.
-fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, Failure> {
+pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, Failure> {
     let fail = |error: io::Error| Failure::storage(format!("data directory {error}"));
     let file = dir.join(name);
     if !env.exists(&file).map_err(fail)? {
@@ -392,7 +392,8 @@ fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>,
     }
 }
 
-fn damaged(file: &Path) -> Failure {
+/// What a file is refused with that was changed by something else.
+pub fn damaged(file: &Path) -> Failure {
     Failure::storage(format!(
         "the file {} is damaged: its checksum is wrong",
         file.display()

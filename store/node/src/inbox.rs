@@ -4,6 +4,9 @@
 //! too many (Raft sends again); requests are counted and refused; notices (durability, fetched
 //! values, finished jobs) answer something the shard itself asked for, so they are bounded by
 //! what it asks, and are never dropped.
+//!
+//! Proposals gather while the log syncs for the shard. They could not be durable before the next sync anyway, and
+//! together they take one run, one append to each follower and one sync there.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -51,9 +54,17 @@ pub(crate) struct Inbox<S: StateMachine> {
 
 struct Waiting<S: StateMachine> {
     items: Vec<Item<S>>,
+    /// The proposals that wait for the end of a sync; `None` while there is none.
+    gathered: Option<Vec<Item<S>>>,
     message_bytes: usize,
     requests: usize,
     closed: bool,
+}
+
+impl<S: StateMachine> Waiting<S> {
+    fn release(&mut self) {
+        self.items.extend(self.gathered.take().unwrap_or_default());
+    }
 }
 
 impl<S: StateMachine> Inbox<S> {
@@ -61,6 +72,7 @@ impl<S: StateMachine> Inbox<S> {
         Inbox {
             waiting: Mutex::new(Waiting {
                 items: Vec::new(),
+                gathered: None,
                 message_bytes: 0,
                 requests: 0,
                 closed: false,
@@ -101,6 +113,10 @@ impl<S: StateMachine> Inbox<S> {
             return Err(Refused::Full);
         }
         waiting.requests += 1;
+        if let (Event::Propose(_), Some(gathered)) = (&event, &mut waiting.gathered) {
+            gathered.push(Item::Request(event, waiter, reply));
+            return Ok(());
+        }
         waiting.items.push(Item::Request(event, waiter, reply));
         drop(waiting);
         self.wake.notify_one();
@@ -125,6 +141,16 @@ impl<S: StateMachine> Inbox<S> {
         receiver
     }
 
+    /// Keeps proposals back until the next [`Event::Persisted`] or [`Inbox::release`].
+    pub(crate) fn gather(&self) {
+        self.waiting.lock().gathered.get_or_insert_default();
+    }
+
+    /// Lets the shard take the gathered proposals, so that they are answered although the log is stuck.
+    pub(crate) fn release(&self) {
+        self.waiting.lock().release();
+    }
+
     /// All that waits; after `patience` at most, even if nothing does.
     pub(crate) fn take(&self, patience: Duration) -> Vec<Item<S>> {
         let mut waiting = self.waiting.lock();
@@ -132,7 +158,7 @@ impl<S: StateMachine> Inbox<S> {
             self.wake.wait_for(&mut waiting, patience);
         }
         waiting.message_bytes = 0;
-        waiting.requests = 0;
+        waiting.requests = waiting.gathered.as_ref().map_or(0, Vec::len);
         std::mem::take(&mut waiting.items)
     }
 
@@ -140,6 +166,7 @@ impl<S: StateMachine> Inbox<S> {
     pub(crate) fn close(&self) -> Vec<Item<S>> {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
+        waiting.release();
         std::mem::take(&mut waiting.items)
     }
 
@@ -154,6 +181,9 @@ impl<S: StateMachine> Inbox<S> {
             return;
         }
         waiting.items.push(item);
+        if let Some(Item::Event(Event::Persisted(_))) = waiting.items.last() {
+            waiting.release();
+        }
         drop(waiting);
         self.wake.notify_one();
     }

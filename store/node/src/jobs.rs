@@ -153,7 +153,7 @@ impl<S: StateMachine> Jobs<S> {
         }));
     }
 
-    /// Begins a flush: somebody's burial waits for it.
+    /// Begins a flush: the destruction of a peer waits for it.
     pub(crate) fn flush(&self) {
         let engine = self.engine.clone();
         let fatal_errors = self.fatal_errors.clone();

@@ -13,7 +13,7 @@
 //!   a lock that is held across I/O.
 //! * **The log's thread** owns the writing half of the log: one write and one sync for the records
 //!   of all shards, then the promises that rest on them leave, then the shards hear of it.
-//! * **Upkeep threads** run the engine's flushes and compactions and report what is durable.
+//! * **Maintenance threads** run the engine's flushes and compactions and report what is durable.
 //! * **The pool** reads from disk for parked groups and for services, installs snapshots.
 //! * **tokio tasks** are the connections.
 //!
@@ -43,6 +43,7 @@ pub mod checksum;
 pub mod directory;
 pub mod flushed;
 pub mod handle;
+pub mod leader_priority;
 pub mod lease;
 pub mod metrics;
 pub mod node;
@@ -50,7 +51,6 @@ pub mod pool;
 pub mod slowness;
 pub mod traffic;
 pub mod transport;
-pub mod willingness;
 
 pub mod accept;
 pub mod connections;
@@ -58,20 +58,21 @@ pub mod descriptors;
 
 pub mod pages;
 pub mod reachable;
+pub mod security;
 pub mod server;
 
-mod admission;
 pub mod fatal_errors;
 mod inbox;
 mod install;
 mod jobs;
+mod maintenance;
 #[cfg(test)]
 mod noop_machine;
 mod reserve;
 mod shard_map;
 mod shard_thread;
 mod shards;
-mod upkeep;
+mod throttle;
 mod waiters;
 mod wal_queue;
 mod wal_thread;

@@ -149,7 +149,7 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             (
                 "hibernating_regions",
                 "Replicas that sleep: no ticks, no messages",
-                figures.asleep as u64,
+                figures.hibernating as u64,
             ),
             (
                 "log_queue_bytes",

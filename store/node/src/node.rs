@@ -14,7 +14,6 @@ use tinykv_replica::{
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::admission::Admission;
 use crate::checksum::Checksums;
 use crate::directory::Directory;
 use crate::failure::Failure;
@@ -22,16 +21,17 @@ use crate::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::handle::{Inner, NodeHandle};
 use crate::identity::{DataDir, Identity};
 use crate::jobs::Jobs;
+use crate::maintenance::{Maintenance, MaintenanceParts};
 use crate::metrics::NodeMetrics;
 use crate::options::NodeOptions;
 use crate::pool::Pool;
-use crate::shard_thread::{Asleep, ShardThread};
+use crate::shard_thread::{HibernationCount, ShardThread};
 use crate::shards::Shards;
 use crate::spawn::{Fatal, Tasks, Threads};
 use crate::storage::{Found, Storage};
+use crate::throttle::Throttle;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};
 use crate::transport::{PeerService, Resolver, Transport};
-use crate::upkeep::{Upkeep, UpkeepParts};
 use crate::waiters::Waiters;
 use crate::wal_queue::WalQueue;
 use crate::wal_thread::WalThread;
@@ -88,7 +88,7 @@ pub struct Node<S: StateMachine> {
     transport: Transport,
     wal: Arc<WalQueue>,
     pool: Pool,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     tasks: Tasks,
     shard_threads: Threads,
     wal_threads: Threads,
@@ -101,7 +101,7 @@ pub struct Node<S: StateMachine> {
 struct Common<S: StateMachine> {
     env: Arc<dyn Env>,
     identity: Identity,
-    admission: Arc<Admission>,
+    throttle: Arc<Throttle>,
     directory: Arc<Directory>,
     checksums: Arc<Checksums>,
     shards: Arc<Shards<S>>,
@@ -110,7 +110,7 @@ struct Common<S: StateMachine> {
     pool: Pool,
     fatal_errors: FatalErrors,
     metrics: NodeMetrics,
-    asleep: Arc<watch::Sender<usize>>,
+    hibernating: Arc<watch::Sender<usize>>,
 }
 
 impl<S: StateMachine> Node<S> {
@@ -136,14 +136,14 @@ impl<S: StateMachine> Node<S> {
         );
         let shard_threads = Threads::new(parts.fatal.clone());
         common.start_shards(&parts, found, &snapshots, &shard_threads)?;
-        let upkeep = Upkeep::start(
+        let maintenance = Maintenance::start(
             &other_threads,
-            parts.options.upkeep_threads,
-            &UpkeepParts {
+            parts.options.maintenance_threads,
+            &MaintenanceParts {
                 env: Arc::clone(&common.env),
                 data_dir: parts.dir.path().to_owned(),
                 engine: parts.storage.engine.clone(),
-                admission: Arc::clone(&common.admission),
+                throttle: Arc::clone(&common.throttle),
                 pool: common.pool.clone(),
                 disk_reserve_bytes: parts.options.disk_reserve_bytes,
                 fatal_errors: common.fatal_errors.clone(),
@@ -162,7 +162,7 @@ impl<S: StateMachine> Node<S> {
             transport: common.transport,
             wal: common.wal,
             pool: common.pool,
-            upkeep,
+            maintenance,
             tasks,
             shard_threads,
             wal_threads,
@@ -203,7 +203,7 @@ impl<S: StateMachine> Node<S> {
         report(joined.await);
         self.transport.stop();
         self.tasks.join(TASKS_TIME_MAX).await;
-        self.upkeep.stop();
+        self.maintenance.stop();
         self.pool.close();
         let other_threads = self.other_threads;
         report(runtime.spawn_blocking(move || other_threads.join()).await);
@@ -251,8 +251,8 @@ impl<S: StateMachine> Common<S> {
             .identity()
             .expect("a node runs in an established directory");
         let env = Arc::clone(parts.dir.env());
-        let admission = Arc::new(Admission::new(parts.options.log_queue_bytes_max));
-        let shards = Arc::new(Shards::new(parts.options.shards, Arc::clone(&admission)));
+        let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
+        let shards = Arc::new(Shards::new(parts.options.shards, Arc::clone(&throttle)));
         let metrics = NodeMetrics::default();
         let transport = Transport::new(
             (identity, parts.dir.record().starts()),
@@ -271,10 +271,10 @@ impl<S: StateMachine> Common<S> {
             env,
             identity,
             wal: Arc::new(WalQueue::new(
-                Arc::clone(&admission),
+                Arc::clone(&throttle),
                 parts.options.log_queue_bytes_max / 4,
             )),
-            admission,
+            throttle,
             directory: Arc::default(),
             checksums: Arc::default(),
             shards,
@@ -285,7 +285,7 @@ impl<S: StateMachine> Common<S> {
                 parts.storage.lsm().changes(),
             )?,
             metrics,
-            asleep: Arc::default(),
+            hibernating: Arc::default(),
         })
     }
 
@@ -312,7 +312,7 @@ impl<S: StateMachine> Common<S> {
             part.1.push(tombstone);
         }
         let engine = &parts.storage.engine;
-        let territory = Arc::<RangeOwners>::default();
+        let owners = Arc::<RangeOwners>::default();
         let mut recovered = Vec::new();
         for number in 0..self.shards.all().len() {
             let factory = Arc::clone(&parts.factory);
@@ -323,7 +323,7 @@ impl<S: StateMachine> Common<S> {
                 ..parts.shard.clone()
             };
             let (shard, effects) = Shard::recover_in(
-                Arc::clone(&territory),
+                Arc::clone(&owners),
                 config,
                 Box::new(move |group| factory(group)),
                 parts_found.remove(&number).unwrap_or_default(),
@@ -368,7 +368,7 @@ impl<S: StateMachine> Common<S> {
                 },
                 fatal_errors: self.fatal_errors.clone(),
                 metrics: self.metrics.clone(),
-                asleep: Asleep::new(&self.asleep),
+                hibernating: HibernationCount::new(&self.hibernating),
                 damaged: BTreeSet::new(),
             };
             threads.spawn(format!("shard-{number}"), move || thread.run(recovered))?;
@@ -378,13 +378,13 @@ impl<S: StateMachine> Common<S> {
 
     fn snapshot_receiver(&self, files: &SnapshotFiles) -> SnapshotReceiver {
         let shards = Arc::clone(&self.shards);
-        let admission = Arc::clone(&self.admission);
+        let throttle = Arc::clone(&self.throttle);
         SnapshotReceiver::new(
             StoreId(self.identity.member_id),
             files.clone(),
             self.pool.clone(),
             S::ranges,
-            move || !admission.is_out_of_space(),
+            move || !throttle.is_out_of_space(),
             move |snapshot| {
                 let inbox = shards.of(snapshot.message.group);
                 inbox.push_notice(Event::SnapshotReceived(Box::new(snapshot)));
@@ -403,7 +403,7 @@ impl<S: StateMachine> Common<S> {
             engine: storage.engine,
             wal: storage.wal,
             queue: Arc::clone(&self.wal),
-            admission: Arc::clone(&self.admission),
+            throttle: Arc::clone(&self.throttle),
             transport: self.transport.clone(),
             env: Arc::clone(&self.env),
             files,
@@ -425,13 +425,13 @@ impl<S: StateMachine> Common<S> {
                 pool: self.pool.clone(),
                 checksums: Arc::clone(&self.checksums),
                 directory: Arc::clone(&self.directory),
-                admission: Arc::clone(&self.admission),
+                throttle: Arc::clone(&self.throttle),
                 shards: Arc::clone(&self.shards),
                 transport: self.transport.clone(),
                 record_bytes_max: storage.wal.record_bytes_max(),
                 last_waiter: AtomicU64::new(0),
                 metrics: self.metrics.clone(),
-                asleep: Arc::clone(&self.asleep),
+                hibernating: Arc::clone(&self.hibernating),
             }),
         }
     }

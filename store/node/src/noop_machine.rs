@@ -14,6 +14,7 @@ pub(crate) struct NoopMachine;
 
 impl StateMachine for NoopMachine {
     type Reply = ();
+    type Command = ();
 
     fn ranges(_region: &Region) -> Vec<KeyRange> {
         vec![KeyRange {
@@ -26,7 +27,11 @@ impl StateMachine for NoopMachine {
         Bytes::from(format!("m{:020}", group.0))
     }
 
-    fn check(_region: &Arc<Region>, _command: &Bytes) -> Result<(), Refusal> {
+    fn decode(_command: &Bytes) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn check(_region: &Arc<Region>, (): &()) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -38,7 +43,7 @@ impl StateMachine for NoopMachine {
         &mut self,
         _region: &Arc<Region>,
         _entry: EntryId,
-        _command: &Bytes,
+        (): (),
         _context: &mut ApplyContext<'_>,
     ) -> Result<(), NeedsKeys> {
         Ok(())

@@ -14,7 +14,7 @@ pub struct NodeOptions {
     pub pool_threads: usize,
     /// Threads for flushes and compactions; one of them is kept for flushes. Default: half of the
     /// processors, at least 2.
-    pub upkeep_threads: usize,
+    pub maintenance_threads: usize,
     /// Bytes that may wait for the log's thread; above, commands are refused as busy and Raft
     /// messages dropped. Default 64 MiB.
     pub log_queue_bytes_max: usize,
@@ -36,7 +36,7 @@ impl Default for NodeOptions {
         NodeOptions {
             shards: (processors / 2).max(1),
             pool_threads: (processors * 2).max(4),
-            upkeep_threads: (processors / 2).max(2),
+            maintenance_threads: (processors / 2).max(2),
             log_queue_bytes_max: 64 << 20,
             disk_reserve_bytes: 128 << 20,
             snapshot_bytes_per_second: 100 << 20,
@@ -57,8 +57,8 @@ impl NodeOptions {
             (self.shards <= 256, "shards must be at most 256"),
             (self.pool_threads >= 1, "pool_threads must be at least 1"),
             (
-                self.upkeep_threads >= 2,
-                "upkeep_threads must be at least 2",
+                self.maintenance_threads >= 2,
+                "maintenance_threads must be at least 2",
             ),
             (
                 self.log_queue_bytes_max >= 1 << 20,

@@ -8,21 +8,21 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
+use tinykv_proto::security::protection_server::ProtectionServer;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use crate::accept::Acceptor;
-use crate::connections::{Connections, Gate};
+use crate::accept::{Acceptor, listen};
+use crate::connections::{Connections, Gate, unknown_path};
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
 use crate::memory::{self, Memory};
+use crate::security::Guard;
 
 /// Largest message a service should be told to decode: the largest value and its surroundings.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
@@ -47,6 +47,7 @@ pub struct Listener {
     address: SocketAddr,
     window_bytes: u32,
     memory: Option<Memory>,
+    guard: Arc<Guard>,
 }
 
 impl Listener {
@@ -61,7 +62,7 @@ impl Listener {
             }
             _ => Failure::configuration(format!("cannot listen on {address}: {error}")),
         };
-        let listener = TcpListener::bind(address).await.map_err(refuse)?;
+        let listener = listen(address).map_err(refuse)?;
         let address = listener.local_addr().map_err(refuse)?;
         Ok(Listener {
             acceptor: Acceptor::new(listener, "gRPC", None),
@@ -69,6 +70,7 @@ impl Listener {
             address,
             window_bytes: CONNECTION_WINDOW_BYTES,
             memory: None,
+            guard: Arc::default(),
         })
     }
 
@@ -90,9 +92,16 @@ impl Listener {
         }
     }
 
+    /// The same behind a guard.
+    #[must_use]
+    pub fn guarded(self, guard: Arc<Guard>) -> Listener {
+        Listener { guard, ..self }
+    }
+
     /// Registers what is counted about connections.
     pub fn register(&self, registry: &mut Registry) {
         self.connections.register(registry);
+        self.guard.register(registry);
         registry.register(
             "tinykv_grpc_accept_failures",
             "Attempts to take a connection by gRPC or HTTP that failed, for want of descriptors mostly",
@@ -123,12 +132,17 @@ pub async fn serve(
         address,
         window_bytes,
         memory,
+        guard,
     } = listener;
+    for warning in guard.warnings() {
+        tracing::warn!("this process {warning}");
+    }
     let router = services
+        .add_service(ProtectionServer::from_arc(Arc::clone(&guard)))
         .into_axum_router()
         .reset_fallback()
         .merge(pages)
-        .fallback(unknown_path);
+        .fallback(async |headers: HeaderMap| unknown_path(&headers));
     Server::builder()
         .accept_http1(true)
         .initial_stream_window_size(window_bytes / 4)
@@ -140,33 +154,14 @@ pub async fn serve(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .serve_with_incoming_shutdown(
             Gate {
-                inner: router.with_state::<()>(()),
+                router: router.with_state::<()>(()),
                 memory,
             },
-            connections.take(acceptor),
+            connections.take(acceptor, guard),
             stop,
         )
         .await
         .map_err(|error| Failure::other(format!("the server on {address} failed: {error}")))
-}
-
-async fn unknown_path(request: Request) -> Response {
-    let grpc = request
-        .headers()
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    if !grpc {
-        return (StatusCode::NOT_FOUND, "not found\n").into_response();
-    }
-    let mut response = Response::new(axum::body::Body::empty());
-    let headers = response.headers_mut();
-    headers.insert(
-        header::CONTENT_TYPE,
-        HeaderValue::from_static("application/grpc"),
-    );
-    // 12 is UNIMPLEMENTED; a reply without a body carries its status in the headers.
-    headers.insert("grpc-status", HeaderValue::from_static("12"));
-    response
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches};
 
 use crate::failure::Failure;
 use crate::logging::{LogFormat, LogLevel};
+use crate::security::SecurityArgs;
 
 /// The commit this is built from; with `-dev` in a development build, which may be of a later state.
 pub const COMMIT: &str = env!("TINYKV_COMMIT");
@@ -51,6 +52,10 @@ pub struct CommonArgs {
     /// limit of the container, or half of the machine]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<ByteSize>,
+
+    /// Certificates and limits for strangers.
+    #[command(flatten)]
+    pub security: SecurityArgs,
 }
 
 /// A number of bytes, written with or without a unit.

@@ -8,8 +8,8 @@ use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_raft::{GroupId, StepError};
 use tinykv_replica::{
-    DropReason, Effect, Effects, Event, LeaseCell, LsmReader, ReadError, Refusal, RegionChange,
-    Shard, StateMachine,
+    DropReason, Effect, Effects, Event, LsmReader, ReadError, Refusal, RegionChange, Shard,
+    StateMachine,
 };
 use tokio::sync::watch;
 
@@ -17,7 +17,6 @@ use crate::directory::Directory;
 use crate::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::inbox::{Inbox, Item};
 use crate::jobs::Jobs;
-use crate::lease::Lease;
 use crate::metrics::NodeMetrics;
 use crate::node::Hooks;
 use crate::shard_map::ShardMap;
@@ -47,21 +46,21 @@ pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) jobs: Jobs<S>,
     pub(crate) fatal_errors: FatalErrors,
     pub(crate) metrics: NodeMetrics,
-    pub(crate) asleep: Asleep,
+    pub(crate) hibernating: HibernationCount,
     /// Replicas found damaged that have yet to be replaced.
     pub(crate) damaged: BTreeSet<GroupId>,
 }
 
 /// What one shard adds to the number of groups that sleep in this process.
-pub(crate) struct Asleep {
+pub(crate) struct HibernationCount {
     all: Arc<watch::Sender<usize>>,
     here: usize,
 }
 
-impl Asleep {
-    pub(crate) fn new(all: &Arc<watch::Sender<usize>>) -> Asleep {
+impl HibernationCount {
+    pub(crate) fn new(all: &Arc<watch::Sender<usize>>) -> HibernationCount {
         let all = Arc::clone(all);
-        Asleep { all, here: 0 }
+        HibernationCount { all, here: 0 }
     }
 
     fn set(&mut self, here: usize) {
@@ -89,9 +88,7 @@ impl<S: StateMachine> ShardThread<S> {
         }
         self.waiters.abandon();
         for group in self.shard.groups() {
-            if let Some(entry) = self.directory.group(group) {
-                entry.lease().publish(None);
-            }
+            self.directory.void_lease(group);
         }
     }
 
@@ -120,6 +117,7 @@ impl<S: StateMachine> ShardThread<S> {
                 // After a pause of the process one tick stands for all that were missed, so that
                 // nobody calls an election before it has read what arrived meanwhile.
                 ticked = now;
+                self.inbox.release();
                 events.push(Event::Tick);
                 if self.number == 0 {
                     self.transport.tick();
@@ -140,7 +138,7 @@ impl<S: StateMachine> ShardThread<S> {
 
     fn carry_out(&mut self, effects: Effects<S::Reply>) -> Result<(), Stopped> {
         effects.carry_out(|effect| self.carry_out_one(effect))?;
-        self.asleep.set(self.shard.asleep());
+        self.hibernating.set(self.shard.hibernating());
         Ok(())
     }
 
@@ -148,9 +146,7 @@ impl<S: StateMachine> ShardThread<S> {
     fn carry_out_one(&mut self, effect: Effect<S::Reply>) -> Result<(), Stopped> {
         match effect {
             Effect::VoidLease(group) => {
-                if let Some(entry) = self.directory.group(group) {
-                    entry.lease().publish(None);
-                }
+                self.directory.void_lease(group);
             }
             Effect::Route(group) => self.shard_map.set(group, self.number),
             Effect::CountDropped(dropped) => {
@@ -173,9 +169,16 @@ impl<S: StateMachine> ShardThread<S> {
             }
             Effect::Publish(change) => self.publish(&change),
             Effect::Reply(waiter, outcome) => self.waiters.answer(waiter, outcome),
-            Effect::GrantLease(lease) => self.grant_lease(lease),
+            Effect::GrantLease(lease) => {
+                if self.lease_reads && self.directory.grant_lease(&lease) {
+                    self.inbox.push_notice(Event::ReadInLease(lease.group));
+                }
+            }
             Effect::Observe(observed) => self.hooks.observed(&observed),
-            Effect::Persist(write) => self.wal.push(self.number, write),
+            Effect::Persist(write) => {
+                self.inbox.gather();
+                self.wal.push(self.number, write);
+            }
             Effect::FetchEntries(fetch) => self.jobs.fetch_entries(fetch),
             Effect::FetchValues(fetch) => self.jobs.fetch_values(fetch),
             Effect::Prefetch(keys) => self.jobs.prefetch(keys),
@@ -202,38 +205,6 @@ impl<S: StateMachine> ShardThread<S> {
         }
         self.directory.apply(change);
         self.hooks.region_changed(change);
-    }
-
-    /// Fills or extends a lease cell with the region as the directory shows it.
-    fn grant_lease(&self, lease: LeaseCell) {
-        if !self.lease_reads {
-            return;
-        }
-        let Some(entry) = self.directory.group(lease.group) else {
-            return;
-        };
-        let view = entry.view();
-        let Some(state) = &view.state else {
-            return;
-        };
-        assert_eq!(
-            state.region.epoch, lease.epoch,
-            "group {}: a lease of another epoch than the published region's",
-            lease.group
-        );
-        let region = match entry.lease().load() {
-            Some(before) if *before.region == state.region => Arc::clone(&before.region),
-            _ => Arc::new(state.region.clone()),
-        };
-        entry.lease().publish(Some(Lease {
-            term: lease.term,
-            peer: view.peer,
-            region,
-            valid_until: lease.valid_until,
-        }));
-        if entry.lease().take_is_read() {
-            self.inbox.push_notice(Event::ReadInLease(lease.group));
-        }
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, PeerMessage, StateMachine, StoreId};
 
-use crate::admission::Admission;
 use crate::inbox::Inbox;
 use crate::shard_map::ShardMap;
+use crate::throttle::Throttle;
 use crate::transport::Sink;
 use crate::wal_thread::Notice;
 
@@ -16,16 +16,16 @@ use crate::wal_thread::Notice;
 pub(crate) struct Shards<S: StateMachine> {
     inboxes: Vec<Arc<Inbox<S>>>,
     shard_map: Arc<ShardMap>,
-    admission: Arc<Admission>,
+    throttle: Arc<Throttle>,
 }
 
 impl<S: StateMachine> Shards<S> {
-    pub(crate) fn new(count: usize, admission: Arc<Admission>) -> Shards<S> {
+    pub(crate) fn new(count: usize, throttle: Arc<Throttle>) -> Shards<S> {
         assert!(count > 0, "a process has at least one shard");
         Shards {
             inboxes: (0..count).map(|_| Arc::new(Inbox::new())).collect(),
             shard_map: Arc::new(ShardMap::new(count)),
-            admission,
+            throttle,
         }
     }
 
@@ -90,7 +90,7 @@ impl<S: StateMachine> Shards<S> {
 
 impl<S: StateMachine> Sink for Shards<S> {
     fn deliver(&self, messages: Vec<PeerMessage>) {
-        let log_keeps_up = self.admission.messages();
+        let log_keeps_up = self.throttle.messages();
         let mut parts: Vec<Vec<PeerMessage>> = Vec::new();
         parts.resize_with(self.inboxes.len(), Vec::new);
         for message in messages {

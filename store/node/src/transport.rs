@@ -37,13 +37,13 @@ use crate::metrics::NodeMetrics;
 use crate::spawn::Tasks;
 
 pub use codec::{
-    CodecError, SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
+    SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
     encode_snapshot_header,
 };
 pub use connection::seal;
 pub use reach::{Reach, Unreachable};
 pub use refusal::Refused;
-pub use roster::{Admitted, Guest, Roster, introduction};
+pub use roster::{Admitted, Guest, Roster, destination_of};
 pub use service::{PeerService, check, may_come};
 pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 
@@ -76,6 +76,11 @@ pub trait Resolver: Send + Sync + 'static {
     /// The store's destination, `None` if it is not known or cannot be found out now. Called for
     /// each connection, so it may ask somebody, within a second or so.
     fn resolve(&self, store: StoreId) -> BoxFuture<'_, Option<Destination>>;
+
+    /// The certificates with which this process connects to others.
+    fn credentials(&self) -> tinykv_tls::Credentials {
+        tinykv_tls::Credentials::default()
+    }
 
     /// Where this process is reached, `host:port`, if others may have nobody to ask; else empty.
     fn own_address(&self) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tinykv_replica::LogWrite;
 
-use crate::admission::Admission;
+use crate::throttle::Throttle;
 use crate::transport::message_size;
 
 /// What one run of a shard wants written.
@@ -25,12 +25,12 @@ impl WalWork {
 }
 
 /// Shards push, the log's thread takes what one sync is to cover. A shard never waits here; instead
-/// admission lets nothing more in while the queue is longer than its limit, so that it exceeds the
+/// throttle lets nothing more in while the queue is longer than its limit, so that it exceeds the
 /// limit by one run of each shard at most.
 pub(crate) struct WalQueue {
     waiting: Mutex<Waiting>,
     wake: Condvar,
-    admission: Arc<Admission>,
+    throttle: Arc<Throttle>,
     /// Bytes of what is taken at once. The log copies them twice to write them.
     taken_bytes_max: usize,
 }
@@ -49,18 +49,18 @@ pub(crate) struct Taken {
 }
 
 impl WalQueue {
-    pub(crate) fn new(admission: Arc<Admission>, taken_bytes_max: usize) -> WalQueue {
+    pub(crate) fn new(throttle: Arc<Throttle>, taken_bytes_max: usize) -> WalQueue {
         WalQueue {
             taken_bytes_max,
             waiting: Mutex::default(),
             wake: Condvar::new(),
-            admission,
+            throttle,
         }
     }
 
     pub(crate) fn push(&self, shard: usize, write: LogWrite) {
         let work = WalWork { shard, write };
-        self.admission.log_queue_grew(work.bytes());
+        self.throttle.log_queue_grew(work.bytes());
         self.waiting.lock().works.push_back(work);
         self.wake.notify_one();
     }
@@ -85,7 +85,7 @@ impl WalQueue {
         };
         drop(waiting);
         let bytes = taken.works.iter().map(WalWork::bytes).sum();
-        self.admission.log_queue_shrank(bytes);
+        self.throttle.log_queue_shrank(bytes);
         taken
     }
 

@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_engine::{Engine, EngineError, ErrorKind, Upkeep};
+use tinykv_engine::{Engine, EngineError, ErrorKind, Maintenance};
 use tinykv_env::Env;
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{InstallRecord, PersistToken, SnapshotHandle};
 use tinykv_wal::{Batch, Record, Wal, WalError};
 
-use crate::admission::Admission;
 use crate::fatal_errors::FatalErrors;
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;
+use crate::throttle::Throttle;
 use crate::transport::Transport;
 use crate::transport::snapshot::SnapshotFiles;
 use crate::wal_queue::{WalQueue, WalWork};
@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct WalThread {
     pub(crate) wal: Wal,
     pub(crate) queue: Arc<WalQueue>,
-    pub(crate) admission: Arc<Admission>,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) transport: Transport,
     pub(crate) engine: Engine,
     pub(crate) env: Arc<dyn Env>,
@@ -131,21 +131,12 @@ impl WalThread {
     fn append(&mut self, merged: &mut Merged) -> Result<(), Stopped> {
         let mut stuck = false;
         let outcome = loop {
-            match self.wal.append(&merged.batch) {
-                Ok(_) => break Ok(()),
-                Err(error) if error.is_passing() => {
-                    if !stuck {
-                        stuck = true;
-                        self.wait_begins(&error);
-                    }
-                    if matches!(error, WalError::DiskFull(_)) {
-                        self.admission.on_no_space();
-                    }
-                    if let Err(error) = self.make_room(merged) {
-                        break Err(error);
-                    }
-                }
-                Err(error) => break Err(self.stop(&error)),
+            let Err(error) = self.wal.append(&merged.batch) else {
+                break Ok(());
+            };
+            let may_wait = self.on_failure(&error, &mut stuck);
+            if let Err(stopped) = may_wait.and_then(|()| self.make_room(merged)) {
+                break Err(stopped);
             }
         };
         if stuck {
@@ -157,23 +148,11 @@ impl WalThread {
     /// Syncs; as long as there is no space for what was appended, the log keeps it and tries again.
     fn sync(&mut self) -> Result<(), Stopped> {
         let mut stuck = false;
-        loop {
-            match self.wal.sync() {
-                Ok(_) => break,
-                Err(error) if error.is_passing() => {
-                    if !stuck {
-                        stuck = true;
-                        self.wait_begins(&error);
-                    }
-                    if matches!(error, WalError::DiskFull(_)) {
-                        self.admission.on_no_space();
-                    }
-                    if self.queue.is_closed_after(RETRY_INTERVAL) {
-                        tracing::warn!("the process ends while its log waits for space");
-                        return Err(Stopped);
-                    }
-                }
-                Err(error) => return Err(self.stop(&error)),
+        while let Err(error) = self.wal.sync() {
+            self.on_failure(&error, &mut stuck)?;
+            if self.queue.is_closed_after(RETRY_INTERVAL) {
+                tracing::warn!("the process ends while its log waits for space");
+                return Err(Stopped);
             }
         }
         if stuck {
@@ -182,13 +161,28 @@ impl WalThread {
         Ok(())
     }
 
+    /// Whether the log can wait for what failed; `stuck` says whether it does so already.
+    fn on_failure(&self, error: &WalError, stuck: &mut bool) -> Result<(), Stopped> {
+        if !error.is_passing() {
+            return Err(self.stop(error));
+        }
+        if !*stuck {
+            *stuck = true;
+            self.wait_begins(error);
+        }
+        if matches!(error, WalError::DiskFull(_)) {
+            self.throttle.on_no_space();
+        }
+        Ok(())
+    }
+
     fn wait_begins(&self, error: &WalError) {
         tracing::warn!("the log waits: {error}");
-        self.admission.set_log_is_stuck(true);
+        self.throttle.set_log_is_stuck(true);
     }
 
     fn wait_ends(&self) {
-        self.admission.set_log_is_stuck(false);
+        self.throttle.set_log_is_stuck(false);
         tracing::info!("the log goes on");
     }
 
@@ -219,24 +213,24 @@ impl WalThread {
     /// Recycles what is not needed any more; a log that is too long has the engine flush.
     fn maintain(&mut self) -> Result<Found, Stopped> {
         match self.engine.maintain(&mut self.wal) {
-            Ok(upkeep) => {
-                let found = match upkeep == Upkeep::default() {
+            Ok(maintenance) => {
+                let found = match maintenance == Maintenance::default() {
                     true => Found::Nothing,
                     false => Found::Work,
                 };
-                if upkeep.low_on_space {
-                    self.admission.on_no_space();
+                if maintenance.low_on_space {
+                    self.throttle.on_no_space();
                 }
-                if !upkeep.truncated.is_empty() {
-                    (self.notify)(Notice::Cut(upkeep.truncated));
+                if !maintenance.truncated.is_empty() {
+                    (self.notify)(Notice::Cut(maintenance.truncated));
                 }
-                if upkeep.postponed != self.postponed {
-                    if let Some(reason) = &upkeep.postponed {
+                if maintenance.postponed != self.postponed {
+                    if let Some(reason) = &maintenance.postponed {
                         tracing::warn!("the log's maintenance goes on later: {reason}");
                     }
-                    self.postponed = upkeep.postponed;
+                    self.postponed = maintenance.postponed;
                 }
-                for group in upkeep.unreadable {
+                for group in maintenance.unreadable {
                     tracing::error!(%group, "the log of a replica cannot be read");
                 }
                 Ok(found)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::types::{Configuration, Entry, EntryId, HardState, LogIndex, PeerId, TermStart};
 
-/// Settings of one group. Every peer of a group should have the same, `promise` above all.
+/// Settings of one group. Every peer of a group should have the same, `vote_hold` above all.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This peer.
@@ -28,14 +28,14 @@ pub struct Config {
     /// Bytes of the log kept in memory. Entries that are durable and handed out for apply are
     /// dropped over it; peers that still need them cause a [`Fetch`](crate::Fetch).
     pub memory_bytes_max: usize,
-    /// How long an echo binds the voter: the cluster's *longest* promise, for it is also what a
+    /// How long an echo binds the voter: the cluster's *longest* vote hold, for it is also what a
     /// restarted peer waits. Must exceed `heartbeat_ticks` well, or live leaders are deposed.
-    pub promise: Duration,
+    pub vote_hold: Duration,
     /// Worst drift of a monotonic clock against real time, in percent, below 100. The lease is
-    /// `promise * (100 - d) / (100 + d)`.
+    /// `vote_hold * (100 - d) / (100 + d)`.
     pub drift_percent: u32,
-    /// Whether this peer wants to lead.
-    pub willingness: Willingness,
+    /// When this peer leads.
+    pub leader_priority: LeaderPriority,
     /// Who proposes to leave a joint configuration.
     pub joint_exit: JointExit,
     /// Seed of the randomised election timeouts.
@@ -43,7 +43,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults for a tick of 50 ms: election 10 to 20 ticks, heartbeat 2, promise 500 ms.
+    /// The defaults for a tick of 50 ms: election 10 to 20 ticks, heartbeat 2, vote hold 500 ms.
     pub fn new(id: PeerId, seed: u64) -> Config {
         const KIB: usize = 1 << 10;
         const MIB: usize = 1 << 20;
@@ -57,9 +57,9 @@ impl Config {
             in_flight_messages_max: 128,
             uncommitted_bytes_max: 32 * MIB,
             memory_bytes_max: 4 * MIB,
-            promise: Duration::from_millis(500),
+            vote_hold: Duration::from_millis(500),
             drift_percent: 20,
-            willingness: Willingness::Willing,
+            leader_priority: LeaderPriority::Normal,
             joint_exit: JointExit::Automatic,
             seed,
         }
@@ -93,16 +93,16 @@ impl Config {
     }
 }
 
-/// Whether a peer wants to lead.
+/// When a peer leads beside others that could.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Willingness {
+pub enum LeaderPriority {
     /// Like any other.
-    Willing,
+    Normal,
     /// Only if nobody else does: it campaigns last, declines a leadership that is handed to it, and
     /// hands its own to each voter that is caught up, once, until one takes it. If it cannot make
     /// durable what the others commit, it steps down. Its disk is full, for example, or its store is to
     /// be emptied.
-    Reluctant,
+    Last,
 }
 
 /// Who proposes to leave a joint configuration: a [`MembershipChange`](crate::MembershipChange)
@@ -116,17 +116,17 @@ pub enum JointExit {
     ByDriver,
 }
 
-/// Whether this peer may have made promises that it no longer remembers.
+/// Whether this peer may have held votes back that it no longer remembers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Birth {
     /// Created just now under an id never used before: there is nothing to forget. A new group
     /// of one voter campaigns at once.
     New,
     /// Created just now, in a split. Whoever led the range before may hold a lease on it, so this
-    /// peer neither votes nor campaigns until `promise` after `started_at`, but for the candidate
+    /// peer neither votes nor campaigns until `vote_hold` after `started_at`, but for the candidate
     /// beside the parent's leader ([`Raft::campaign_first`](crate::Raft::campaign_first)).
     Split,
-    /// It ran before. It neither votes nor campaigns until `promise` after `started_at`.
+    /// It ran before. It neither votes nor campaigns until `vote_hold` after `started_at`.
     Restarted,
 }
 

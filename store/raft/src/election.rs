@@ -1,4 +1,4 @@
-//! Elections: who may campaign, who may vote, and what a promise forbids.
+//! Elections: who may campaign, who may vote, and what a vote hold forbids.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ use crate::raft::{Campaign, Raft, RoleState, Wait};
 use crate::types::{EntryId, Payload, PeerId, Term};
 
 impl Raft {
-    /// How long a promise still forbids to vote or campaign; `None` if it does not. A token
-    /// lifts a promise made up to its round, but never one that was forgotten in a restart. The
-    /// first candidate of a range lifts what a newborn owes the parent's leader.
+    /// How long a vote hold still forbids to vote or campaign; `None` if it does not. A token
+    /// lifts a vote hold made up to its round, but never one that was forgotten in a restart. The
+    /// first candidate of a range lifts what a new child owes the parent's leader.
     fn bound_for(&self, token: Option<TransferToken>, is_first: bool) -> Option<Duration> {
         let by_restart = self.restart_until.saturating_sub(self.now);
         let by_birth = if is_first {
             Duration::ZERO
         } else {
-            self.newborn_until.saturating_sub(self.now)
+            self.child_hold_until.saturating_sub(self.now)
         };
-        let is_lifted = token.is_some_and(|token| self.promise.to.is_none_or(|to| to <= token))
+        let is_lifted = token.is_some_and(|token| self.vote_hold.to.is_none_or(|to| to <= token))
             || planted(Mutant::PromiseBroken);
         let by_echo = if is_lifted {
             Duration::ZERO
         } else {
-            self.promise.until.saturating_sub(self.now)
+            self.vote_hold.until.saturating_sub(self.now)
         };
-        let by_sleep = if self.asleep && !is_lifted {
-            self.config.promise
+        let by_sleep = if self.hibernating && !is_lifted {
+            self.config.vote_hold
         } else {
             Duration::ZERO
         };
@@ -41,21 +41,21 @@ impl Raft {
         (bound > Duration::ZERO).then_some(bound)
     }
 
-    /// Echoing the round binds this peer; returns what to echo. A promise longer than a restart
+    /// Echoing the round binds this peer; returns what to echo. A vote hold longer than a restart
     /// would keep is not given.
-    pub(crate) fn promise(&mut self, round: HeartbeatRound) -> Seq {
-        if round.promise > self.config.promise {
+    pub(crate) fn hold_votes(&mut self, round: HeartbeatRound) -> Seq {
+        if round.vote_hold > self.config.vote_hold {
             return Seq(0);
         }
         let to = TransferToken {
             term: self.term,
             seq: round.seq,
         };
-        self.promise.to = self.promise.to.max(Some(to));
-        self.promise.until = self
-            .promise
+        self.vote_hold.to = self.vote_hold.to.max(Some(to));
+        self.vote_hold.until = self
+            .vote_hold
             .until
-            .max(self.now.saturating_add(round.promise));
+            .max(self.now.saturating_add(round.vote_hold));
         round.seq
     }
 
@@ -199,9 +199,9 @@ impl Raft {
         self.elapsed = self.elapsed.min(self.timeout.saturating_sub(ticks));
     }
 
-    /// Time enough for an election among peers that are well, and little against a promise.
+    /// Time enough for an election among peers that are well, and little against a vote hold.
     fn spread_max(&self) -> Duration {
-        self.config.promise / 5
+        self.config.vote_hold / 5
     }
 
     fn spread(&mut self) -> Duration {
@@ -209,7 +209,7 @@ impl Raft {
         self.spread_max() * self.prng.between(0, STEPS) / STEPS
     }
 
-    /// Whether to refuse the vote; enters the term of a vote that no promise forbids.
+    /// Whether to refuse the vote; enters the term of a vote that no vote hold forbids.
     fn judge(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
         if let Some(bound) = self.bound_for(request.token, request.first) {
             return Some(Refusal::Promised(bound));
@@ -250,7 +250,7 @@ impl Raft {
             self.enter(term);
         }
         self.learn_commit(reply.commit);
-        let (now, limit) = (self.now, self.config.promise);
+        let (now, limit) = (self.now, self.config.vote_hold);
         let next = Term(self.term.0 + 1);
         // A pre-candidate may have stood in its term before: late votes answer another question.
         let campaign = match (&mut self.role_state, reply.kind) {
@@ -356,7 +356,7 @@ impl Raft {
             self.change_role(RoleState::Follower);
         }
         self.leader = Some(leader);
-        self.asleep = false;
+        self.hibernating = false;
         self.elapsed = 0;
         self.wake_at = None;
     }

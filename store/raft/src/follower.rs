@@ -25,7 +25,7 @@ impl Raft {
         self.check_leader(from, term)?;
         self.check_committed(from, &append)?;
         self.follow(from, term);
-        let seq = self.promise(append.round);
+        let seq = self.hold_votes(append.round);
         let (outcome, wait) = if self.installing.is_some() {
             (AppendOutcome::Busy, Wait::No)
         } else if self.configuration.voters.is_empty() {

@@ -6,7 +6,7 @@
 //! not, they call [`Raft::campaign`].
 //!
 //! Sleep is about cost, never about safety: nothing that binds a peer is shortened, and the lease
-//! lapses because no rounds are begun. A sleeping follower refuses votes for one promise at a
+//! lapses because no rounds are begun. A sleeping follower refuses votes for one vote hold at a
 //! time, because its leader's silence means nothing. Whatever there is to do wakes: a request of a
 //! client, a message of the leader, a candidate that asks a sleeping leader.
 
@@ -45,8 +45,8 @@ impl Raft {
     /// Sleeps from now on, if there is nothing left to do; says whether it does. Ticks have no
     /// effect until something wakes it.
     pub fn hibernate(&mut self) -> bool {
-        if !self.asleep && self.may_hibernate() {
-            self.asleep = true;
+        if !self.hibernating && self.may_hibernate() {
+            self.hibernating = true;
             if let RoleState::Leader(lead) = &mut self.role_state {
                 // A call that was due would wake those who were just told to sleep.
                 for progress in lead.progress.values_mut() {
@@ -54,12 +54,12 @@ impl Raft {
                 }
             }
         }
-        self.asleep
+        self.hibernating
     }
 
     /// Whether it sleeps.
     pub fn is_hibernating(&self) -> bool {
-        self.asleep
+        self.hibernating
     }
 
     /// Wakes it, if it sleeps: a leader calls on everybody at once and gives them time to answer, a
@@ -77,10 +77,10 @@ impl Raft {
     }
 
     pub(crate) fn awake(&mut self) {
-        if !self.asleep {
+        if !self.hibernating {
             return;
         }
-        self.asleep = false;
+        self.hibernating = false;
         self.draw_timeout();
         if let RoleState::Leader(lead) = &mut self.role_state {
             lead.quorum_elapsed = 0;

@@ -42,6 +42,8 @@ pub(crate) struct Leadership {
     pub(crate) behind_at: Option<LogIndex>,
     /// The peers to which a reluctant leader has offered its leadership.
     pub(crate) offered: BTreeSet<PeerId>,
+    /// The latest run of entries whose commit needs no message of its own.
+    pub(crate) unhurried: std::ops::Range<LogIndex>,
     /// The transfer under way.
     pub(crate) transfer: Option<Transfer>,
     /// The last round begun.
@@ -120,6 +122,7 @@ impl Leadership {
             quorum_elapsed: 0,
             behind_at: None,
             offered: BTreeSet::new(),
+            unhurried: LogIndex(0)..LogIndex(0),
             transfer: None,
             seq: Seq(0),
             rounds: VecDeque::new(),
@@ -140,7 +143,7 @@ impl Leadership {
     }
 
     /// What a message carries that is sent now.
-    pub(crate) fn current_round(&mut self, now: Duration, promise: Duration) -> HeartbeatRound {
+    pub(crate) fn current_round(&mut self, now: Duration, vote_hold: Duration) -> HeartbeatRound {
         let is_released = self
             .transfer
             .as_ref()
@@ -162,7 +165,7 @@ impl Leadership {
         }
         HeartbeatRound {
             seq: self.seq,
-            promise,
+            vote_hold,
         }
     }
 
@@ -238,7 +241,7 @@ impl Leadership {
         self.reads.into_iter().map(|read| read.id)
     }
 
-    /// Tells the voters' promises up to the last round that they no longer bind.
+    /// Tells the voters' vote holds up to the last round that they no longer bind.
     pub(crate) fn release(&mut self, term: Term) -> Option<TransferToken> {
         let transfer = self.transfer.as_mut()?;
         let seq = *transfer.released.get_or_insert(self.seq);

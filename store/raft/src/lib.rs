@@ -4,7 +4,7 @@
 //! bounded tail. Its owner (the *driver*, `tinykv-replica`) passes time in and does what each
 //! [`Ready`] says. The algorithm is Raft (Ongaro, "Consensus: Bridging Theory and Practice")
 //! with pre-vote (§9.6), check-quorum (§6.2), leader transfer (§3.10), learners, joint consensus
-//! (§4.3) with changes in force when applied, pipelined appends, and a lease by promise.
+//! (§4.3) with changes in force when applied, pipelined appends, and a lease by vote hold.
 //!
 //! # The driver's loop
 //!
@@ -22,10 +22,10 @@
 //! # Leadership, reads and the lease
 //!
 //! Every message of a leader carries a [`HeartbeatRound`]: a `seq` that rises within the term, and a
-//! promise. A follower echoes the `seq`, and for the promised time on its own clock it neither
+//! vote hold. A follower echoes the `seq`, and for the promised time on its own clock it neither
 //! grants (pre-)votes nor campaigns. A quorum of echoes of `seq` therefore confirms the reads that
 //! came before that `seq` was first sent, and gives a lease counted from when it was sent,
-//! shortened by the drift of both clocks. A restarted peer has forgotten its promises and so
+//! shortened by the drift of both clocks. A restarted peer has forgotten its vote holds and so
 //! keeps the longest possible one.
 //!
 //! # Invariants (ids as in the project's contract)
@@ -89,7 +89,7 @@ mod prng;
 mod progress;
 mod quorum;
 
-pub use config::{Birth, Config, Initial, JointExit, Willingness};
+pub use config::{Birth, Config, Initial, JointExit, LeaderPriority};
 pub use error::{ProposeError, ReadError, SnapshotFailed, StepError, TransferError};
 pub use message::{
     Append, AppendOutcome, AppendReply, HeartbeatRound, Message, MessageBody, Refusal, Seq,

@@ -114,9 +114,9 @@ impl Raft {
         let progress = |peer: &PeerId| Some((lead.progress.get(peer)?.matched, *peer));
         let best = self.configuration.voters.iter().filter_map(progress).max();
         self.step_down();
-        if let Some((_, heir)) = best {
+        if let Some((_, successor)) = best {
             let body = MessageBody::TimeoutNow(TimeoutNow { token });
-            self.send(heir, body, Wait::No);
+            self.send(successor, body, Wait::No);
         }
     }
 

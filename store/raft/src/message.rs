@@ -58,7 +58,7 @@ pub struct HeartbeatRound {
     /// The round in which the message was sent.
     pub seq: Seq,
     /// For how long, from receipt, an echo binds the receiver.
-    pub promise: Duration,
+    pub vote_hold: Duration,
 }
 
 /// A vote that counts, or the question whether one would be given (§9.6).
@@ -70,7 +70,7 @@ pub enum VoteKind {
     Vote,
 }
 
-/// A leader's word that promises made to it up to `seq` no longer bind (its lease is void).
+/// A leader's word that vote holds made to it up to `seq` no longer bind (its lease is void).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransferToken {
     /// The leader's term.
@@ -91,7 +91,7 @@ pub struct VoteRequest {
     /// Set in a leader transfer.
     pub token: Option<TransferToken>,
     /// The candidate was born in a split beside the parent's leader, which has applied that split:
-    /// nobody holds a lease on the range any more, and newborn voters need not wait.
+    /// the range has no lease any more, and its new voters need not wait.
     pub first: bool,
 }
 
@@ -113,7 +113,7 @@ pub struct VoteReply {
 /// Why a vote is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Bound by a promise for this long; asking again then may help.
+    /// Bound by a vote hold for this long; asking again then may help.
     Promised(Duration),
     /// The candidate's log or term is behind.
     Behind,
@@ -130,14 +130,14 @@ pub struct Append {
     pub entries: Vec<Entry>,
     /// The leader's commit index.
     pub commit: LogIndex,
-    /// Round and promise.
+    /// Round and vote hold.
     pub round: HeartbeatRound,
 }
 
 /// A follower answers an append or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendReply {
-    /// The echoed round; 0 if no promise goes with this reply.
+    /// The echoed round; 0 if no vote hold goes with this reply.
     pub seq: Seq,
     /// What became of the append.
     pub outcome: AppendOutcome,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 
-use crate::config::{Birth, Config, Initial, Willingness};
+use crate::config::{Birth, Config, Initial, LeaderPriority};
 use crate::error::StepError;
 use crate::leadership::Leadership;
 use crate::log::Log;
@@ -44,12 +44,12 @@ pub struct Raft {
     pub(crate) timeout: u32,
     /// Campaign at the first tick from here on, whatever `elapsed` says.
     pub(crate) wake_at: Option<Duration>,
-    /// The promise by echo. Never shortened; survives terms and roles.
-    pub(crate) promise: Promise,
-    /// Until then this peer keeps promises made before it restarted.
+    /// The vote hold by echo. Never shortened; survives terms and roles.
+    pub(crate) vote_hold: VoteHold,
+    /// Until then this peer keeps vote holds made before it restarted.
     pub(crate) restart_until: Duration,
-    /// Until then this peer, born in a split, helps nobody but the heir of the parent's leader.
-    pub(crate) newborn_until: Duration,
+    /// Until then this peer, born in a split, helps nobody but the successor of the parent's leader.
+    pub(crate) child_hold_until: Duration,
     /// Membership entries behind the applied index that were seen, committed or not.
     pub(crate) memberships: BTreeSet<LogIndex>,
     /// Entries up to here were not seen since the start and may be membership entries.
@@ -57,7 +57,7 @@ pub struct Raft {
     /// The leader has told this peer to campaign, which must apply a committed change first.
     pub(crate) pending_timeout_now: Option<TransferToken>,
     /// Ticks have no effect.
-    pub(crate) asleep: bool,
+    pub(crate) hibernating: bool,
     /// A snapshot is being installed.
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) outbox: Outbox,
@@ -77,15 +77,15 @@ pub(crate) enum RoleState {
 pub(crate) struct Campaign {
     /// Who answered what. A candidate's own vote is there once it is durable.
     pub(crate) votes: BTreeMap<PeerId, bool>,
-    /// When the first of those who are bound by a promise will be free.
+    /// When the first of those who are bound by a vote hold will be free.
     pub(crate) retry_at: Option<Duration>,
     /// Whether requests say so ([`VoteRequest::first`](crate::VoteRequest::first)).
     pub(crate) is_first: bool,
 }
 
-/// A promise to a leader.
+/// A vote hold to a leader.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Promise {
+pub(crate) struct VoteHold {
     pub(crate) until: Duration,
     /// The latest leader and round echoed.
     pub(crate) to: Option<TransferToken>,
@@ -131,17 +131,15 @@ impl Raft {
             .filter(|it| *it > log.applied());
         let memberships = memberships.collect();
         let unseen_upto = log.memory_first().previous();
-        let after_promise = initial.started_at.saturating_add(config.promise);
-        let (restart_until, newborn_until) = match initial.birth {
+        let after_hold = initial.started_at.saturating_add(config.vote_hold);
+        let (restart_until, child_hold_until) = match initial.birth {
             Birth::New => (Duration::ZERO, Duration::ZERO),
-            Birth::Split if !planted(Mutant::NewbornUnbound) => (Duration::ZERO, after_promise),
-            Birth::Restarted if !planted(Mutant::PromiseForgotten) => {
-                (after_promise, Duration::ZERO)
-            }
+            Birth::Split if !planted(Mutant::ChildUnbound) => (Duration::ZERO, after_hold),
+            Birth::Restarted if !planted(Mutant::PromiseForgotten) => (after_hold, Duration::ZERO),
             Birth::Split | Birth::Restarted => (Duration::ZERO, Duration::ZERO),
         };
         let is_alone = initial.configuration.is_only_voter(config.id);
-        let is_bold = planted(Mutant::NewbornUnbound) && initial.birth == Birth::Split;
+        let is_bold = planted(Mutant::ChildUnbound) && initial.birth == Birth::Split;
         let mut raft = Raft {
             prng: Prng::new(config.seed),
             now: initial.started_at,
@@ -153,14 +151,14 @@ impl Raft {
             persistence: Persistence::new(initial.hard_state, log.last().index),
             elapsed: 0,
             timeout: 0,
-            wake_at: (is_alone || is_bold).then_some(restart_until.max(newborn_until)),
-            promise: Promise::default(),
+            wake_at: (is_alone || is_bold).then_some(restart_until.max(child_hold_until)),
+            vote_hold: VoteHold::default(),
             restart_until,
-            newborn_until,
+            child_hold_until,
             memberships,
             unseen_upto,
             pending_timeout_now: None,
-            asleep: false,
+            hibernating: false,
             installing: None,
             outbox: Outbox::default(),
             log,
@@ -181,7 +179,7 @@ impl Raft {
     /// One tick of the group's timers (elections, heartbeats, check-quorum).
     pub fn tick(&mut self, now: Duration) {
         self.observe(now);
-        if self.asleep {
+        if self.hibernating {
             return;
         }
         if matches!(self.role_state, RoleState::Leader(_)) {
@@ -195,7 +193,7 @@ impl Raft {
     }
 
     /// Processes a message of another peer. On an error nothing has changed. `now` must have been
-    /// read after the message arrived: a promise given for it counts from there.
+    /// read after the message arrived: a vote hold given for it counts from there.
     pub fn step(&mut self, message: Message, now: Duration) -> Result<(), StepError> {
         self.observe(now);
         let Message {
@@ -228,7 +226,7 @@ impl Raft {
         }
     }
 
-    /// Campaigns as soon as the own promise allows: the driver knows that the leader is gone
+    /// Campaigns as soon as the own vote hold allows: the driver knows that the leader is gone
     /// (staggered by the driver, so that not all campaign at once). Ignored by leaders,
     /// candidates, peers that are no voters, and reluctant ones, whose timeout comes in the end.
     pub fn campaign(&mut self, now: Duration) {
@@ -249,11 +247,11 @@ impl Raft {
     }
 
     /// Whether this peer wants to lead, from now on.
-    pub fn set_willingness(&mut self, willingness: Willingness) {
-        if self.config.willingness == willingness {
+    pub fn set_leader_priority(&mut self, leader_priority: LeaderPriority) {
+        if self.config.leader_priority == leader_priority {
             return;
         }
-        self.config.willingness = willingness;
+        self.config.leader_priority = leader_priority;
         match &mut self.role_state {
             RoleState::Leader(lead) => lead.offered.clear(),
             RoleState::Follower => self.draw_timeout(),
@@ -263,7 +261,7 @@ impl Raft {
 
     /// Whether it wants to lead, or nobody else can.
     pub(crate) fn is_willing(&self) -> bool {
-        self.config.willingness == Willingness::Willing
+        self.config.leader_priority == LeaderPriority::Normal
             || self.configuration.is_only_voter(self.config.id)
     }
 
@@ -356,7 +354,7 @@ impl Raft {
         }
         self.wake_at = None;
         self.pending_timeout_now = None;
-        self.asleep = false;
+        self.hibernating = false;
         self.draw_timeout();
     }
 }

@@ -106,7 +106,7 @@ impl Raft {
         }
     }
 
-    /// Finds the last confirmed round; the leader's own part in its lease is a promise, too.
+    /// Finds the last confirmed round; the leader's own part in its lease is a vote hold, too.
     pub(crate) fn advance_confirmed(&mut self) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -114,7 +114,7 @@ impl Raft {
         let before = lead.confirmed.seq;
         lead.confirm(self.config.id, &self.configuration);
         let is_late = planted(Mutant::LeaseFromReceiveTime) && lead.confirmed.seq > before;
-        if is_late || planted(Mutant::LeaseWhileInOffice) {
+        if is_late || planted(Mutant::LeaseWhileLeading) {
             lead.confirmed.sent_at = Some(self.now);
         }
         if let Some(sent_at) = lead.confirmed.sent_at {
@@ -122,8 +122,8 @@ impl Raft {
                 term: self.term,
                 seq: lead.confirmed.seq,
             };
-            self.promise.to = self.promise.to.max(Some(to));
-            self.promise.until = self.promise.until.max(sent_at + self.config.promise);
+            self.vote_hold.to = self.vote_hold.to.max(Some(to));
+            self.vote_hold.until = self.vote_hold.until.max(sent_at + self.config.vote_hold);
         }
     }
 

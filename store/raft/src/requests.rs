@@ -35,6 +35,18 @@ impl Raft {
         Ok(self.append_own(payload))
     }
 
+    /// Followers need not hear at once when the entry that was proposed last is committed: the next append or
+    /// heartbeat tells them. That spares two of the four messages that a single command takes for each follower.
+    pub fn defer_commit_notice(&mut self) {
+        let last = self.log.last().index;
+        if let RoleState::Leader(lead) = &mut self.role_state {
+            if lead.unhurried.end != last {
+                lead.unhurried.start = last;
+            }
+            lead.unhurried.end = last.next();
+        }
+    }
+
     /// Asks for the index from which a read that arrived now is current (§6.4). The answer is
     /// in [`Ready::reads`](crate::Ready) or [`Ready::failed_reads`](crate::Ready).
     pub fn read_index(&mut self, id: ReadId, now: Duration) -> Result<(), ReadError> {

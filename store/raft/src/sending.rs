@@ -27,7 +27,7 @@ impl Raft {
         lead.progress = peers;
         if is_alone {
             // Nobody needs to be asked.
-            lead.current_round(self.now, self.config.promise);
+            lead.current_round(self.now, self.config.vote_hold);
         }
         self.advance_confirmed();
         self.release_promises();
@@ -43,7 +43,10 @@ impl Raft {
             is_sent = true;
         }
         let told = self.log.commit().min(progress.next.previous());
-        let is_news = progress.state == PeerState::Replicate && told > progress.commit_sent;
+        let can_wait = matches!(&self.role_state, RoleState::Leader(lead)
+            if lead.unhurried.contains(&progress.commit_sent.next()) && told < lead.unhurried.end);
+        let is_news =
+            progress.state == PeerState::Replicate && told > progress.commit_sent && !can_wait;
         if !is_sent && (is_news || progress.heartbeat_due) {
             self.send_append(peer, progress, Vec::new());
             is_sent = true;
@@ -109,7 +112,7 @@ impl Raft {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
         };
-        let round = lead.current_round(self.now, self.config.promise);
+        let round = lead.current_round(self.now, self.config.vote_hold);
         let is_blind = progress.state == PeerState::Snapshot;
         // What was cut off cannot be asked about; whether the peer has all of it, can.
         let index = progress.next.previous().max(self.log.truncated().index);

@@ -65,7 +65,7 @@ pub struct Status {
     /// Of a leader: its lease.
     pub lease: Option<Lease>,
     /// Until then this peer neither votes nor campaigns.
-    pub promised_until: Duration,
+    pub vote_hold_until: Duration,
 }
 
 /// How far a peer is, as its leader knows.

@@ -24,7 +24,7 @@ impl Raft {
             true => 0,
             false => self.config.drift_percent,
         };
-        let length = self.config.promise * (100 - drift) / (100 + drift);
+        let length = self.config.vote_hold * (100 - drift) / (100 + drift);
         Some(Lease {
             term: self.term,
             valid_until: lead.lease_since()? + length,
@@ -57,11 +57,11 @@ impl Raft {
             seq: lead.map_or_else(Default::default, |lead| lead.seq),
             confirmed: lead.map_or_else(Default::default, |lead| lead.confirmed.seq),
             lease: self.lease(),
-            promised_until: self
-                .promise
+            vote_hold_until: self
+                .vote_hold
                 .until
                 .max(self.restart_until)
-                .max(self.newborn_until),
+                .max(self.child_hold_until),
         }
     }
 

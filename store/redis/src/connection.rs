@@ -4,33 +4,45 @@
 //! is answered. A client that does not read its answers is not read from, and nothing is begun for
 //! it beyond its bounds. An idle connection holds no buffer.
 
+mod commands;
+
+use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_node::process::Stop;
-use tokio::io::{AsyncWriteExt, Interest, Ready};
-use tokio::net::TcpStream;
+use tinykv_node::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
+use tinykv_tls::Stream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::RespServer;
-use super::command::{self, Action, Call, Queue, Session};
+use super::command::{Call, Queue, Session};
 use super::limits::{
     CALLS_PER_CONNECTION_MAX, COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX,
     CONNECTION_BYTES_MIN, LAST_BYTES_MAX, LAST_BYTES_TIME_MAX, ROOM_LOOK_INTERVAL, ROOM_WAIT_MAX,
 };
 use super::pipeline::{Number, Pipeline};
 use super::reply::{Protocol, Reply};
-use super::splitter::{ARGUMENT_COST_BYTES, Splitter};
+use super::splitter::Splitter;
+use commands::PendingLogin;
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 << 10;
 
 /// Serves a connection until either side ends it.
-pub(super) async fn serve(server: Arc<RespServer>, mut stream: TcpStream, stop: Stop) {
-    let mut connection = Connection::new(&server);
+pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop: Stop) {
+    let mut connection = Connection::new(&server, &accepted.session);
+    let stream = &mut accepted.stream;
+    let mut patience = pin!(sleep(STRANGER_TIME_MAX));
+    let mut verdict = None;
     let mut calls = FuturesUnordered::new();
     let mut stopping = false;
     loop {
@@ -44,9 +56,18 @@ pub(super) async fn serve(server: Arc<RespServer>, mut stream: TcpStream, stop: 
         }
         let interest = connection.interest();
         let looks = connection.waits_for_room(interest);
+        verdict = verdict.or_else(|| connection.check_login());
+        let is_stranger = connection.stranger_bytes.is_some();
         tokio::select! {
-            ready = ready(&stream, interest) => {
-                let transferred = ready.and_then(|ready| connection.transfer(&stream, ready));
+            Some(caller) = OptionFuture::from(verdict.as_mut()) => {
+                verdict = None;
+                connection.on_login(caller);
+            }
+            () = &mut patience, if is_stranger => {
+                connection.caller.refused("connect", Denial::Stranger);
+                return;
+            }
+            transferred = poll_fn(|context| connection.transfer(stream, interest, context)) => {
                 if transferred.is_err() {
                     return;
                 }
@@ -60,32 +81,19 @@ pub(super) async fn serve(server: Arc<RespServer>, mut stream: TcpStream, stop: 
         }
     }
     drop(connection);
-    close(&mut stream).await;
-}
-
-/// Resolves when the connection can do what is wanted; never if that is nothing.
-async fn ready(stream: &TcpStream, interest: Option<Interest>) -> io::Result<Ready> {
-    match interest {
-        Some(interest) => stream.ready(interest).await,
-        None => std::future::pending().await,
-    }
+    close(stream).await;
 }
 
 /// Says that nothing more comes and takes the last of what the client sends: a connection that is
 /// closed with bytes unread is reset, and the client might never see its last answers.
-async fn close(stream: &mut TcpStream) {
-    // The client may be gone already.
-    let _ = stream.shutdown().await;
+async fn close(stream: &mut Stream) {
     let drain = async {
-        let mut taken = 0;
-        while taken < LAST_BYTES_MAX && stream.readable().await.is_ok() {
-            match stream.try_read(&mut [0; READ_BYTES]) {
-                Ok(0) => return,
-                Ok(count) => taken += count,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return,
-            }
-        }
+        stream.shutdown().await?;
+        tokio::io::copy(
+            &mut stream.take(LAST_BYTES_MAX as u64),
+            &mut tokio::io::sink(),
+        )
+        .await
     };
     // A client that still sends is cut off.
     let _ = timeout(LAST_BYTES_TIME_MAX, drain).await;
@@ -94,6 +102,16 @@ async fn close(stream: &mut TcpStream) {
 struct Connection<'a> {
     server: &'a RespServer,
     session: Session,
+    /// The caller by its certificate, to which `RESET` returns.
+    certified: &'a security::Session,
+    /// The caller whose grants count.
+    caller: security::Session,
+    /// Bytes read while it has never had an identity; `None` once it has, or needs none.
+    stranger_bytes: Option<usize>,
+    /// Nothing more is read while a secret is checked.
+    login: Option<PendingLogin>,
+    /// Whether TLS holds back nothing of what was written.
+    is_flushed: bool,
     splitter: Splitter,
     pipeline: Pipeline,
     /// Answers on their way.
@@ -109,15 +127,21 @@ struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    fn new(server: &'a RespServer) -> Connection<'a> {
+    fn new(server: &'a RespServer, certified: &'a security::Session) -> Connection<'a> {
         server.figures.on_open();
         Connection {
             server,
             session: Session {
                 id: server.next_id(),
+                user: certified.name().map(str::to_owned),
                 scripts: Arc::clone(&server.scripts),
                 ..Session::default()
             },
+            certified,
+            caller: certified.clone(),
+            stranger_bytes: certified.check_known().err().map(|_| 0),
+            login: None,
+            is_flushed: true,
             splitter: Splitter::default(),
             pipeline: Pipeline::default(),
             out: BytesMut::new(),
@@ -158,12 +182,12 @@ impl<'a> Connection<'a> {
 
     /// Whether nothing is left to do.
     fn is_over(&self) -> bool {
-        !self.reading && self.pipeline.len() == 0 && self.out.is_empty()
+        !self.reading && self.pipeline.len() == 0 && self.out.is_empty() && self.is_flushed
     }
 
     /// What the socket is wanted for.
     fn interest(&self) -> Option<Interest> {
-        let writes = (!self.out.is_empty()).then_some(Interest::WRITABLE);
+        let writes = (!self.out.is_empty() || !self.is_flushed).then_some(Interest::WRITABLE);
         let reads = (self.takes_more() && self.has_room()).then_some(Interest::READABLE);
         match (reads, writes) {
             (Some(reads), Some(writes)) => Some(reads | writes),
@@ -174,6 +198,7 @@ impl<'a> Connection<'a> {
     /// Whether the connection itself has room for another command.
     fn takes_more(&self) -> bool {
         self.reading
+            && self.login.is_none()
             && self.pipeline.len() < COMMANDS_PER_CONNECTION_MAX
             && self.pipeline.bytes() + self.out.len() < CONNECTION_BYTES_MAX
     }
@@ -192,7 +217,10 @@ impl<'a> Connection<'a> {
 
     /// Whether it only waits for others to hold less. One that has waited too long is told so.
     fn waits_for_room(&mut self, interest: Option<Interest>) -> bool {
-        let waits = interest.is_none() && self.pipeline.running() == 0 && self.reading;
+        let waits = interest.is_none()
+            && self.pipeline.running() == 0
+            && self.reading
+            && self.login.is_none();
         if !waits {
             self.waits_since = None;
             return false;
@@ -206,69 +234,45 @@ impl<'a> Connection<'a> {
         true
     }
 
-    /// Reads and writes as far as the socket allows without waiting.
-    fn transfer(&mut self, stream: &TcpStream, ready: Ready) -> io::Result<()> {
-        if ready.is_writable() {
-            while !self.out.is_empty() {
-                match stream.try_write(&self.out) {
-                    Ok(written) => self.out.advance(written),
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                    Err(error) => return Err(error),
-                }
+    /// Reads and writes as far as the socket allows; ready if it did either.
+    fn transfer(
+        &mut self,
+        stream: &mut Stream,
+        interest: Option<Interest>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (mut stream, mut progress) = (Pin::new(stream), Poll::Pending);
+        while !self.out.is_empty()
+            && let Poll::Ready(written) = stream.as_mut().poll_write(context, &self.out)?
+        {
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            if self.out.is_empty() {
-                self.out = BytesMut::new();
-            }
+            self.out.advance(written);
+            (self.is_flushed, progress) = (false, Poll::Ready(Ok(())));
         }
-        if ready.is_readable() {
-            let mut buffer = [0; READ_BYTES];
-            match stream.try_read(&mut buffer) {
-                Ok(0) => self.reading = false,
-                Ok(count) => self.take(&buffer[..count]),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
+        if self.out.is_empty()
+            && !self.is_flushed
+            && stream.as_mut().poll_flush(context)?.is_ready()
+        {
+            self.out = BytesMut::new();
+            (self.is_flushed, progress) = (true, Poll::Ready(Ok(())));
         }
-        Ok(())
-    }
-
-    /// Takes what has arrived.
-    fn take(&mut self, mut input: &[u8]) {
-        while self.reading {
-            match self.splitter.next(&mut input) {
-                Ok(Some(words)) => self.on_command(words),
-                Ok(None) => break,
-                Err(error) if error.is_passed() => {
-                    self.session.spoil();
-                    let refusal = Reply::error(error.to_string());
-                    self.pipeline.push_answer(refusal, None);
-                }
-                Err(error) => self.give_up(Reply::error(error.to_string())),
-            }
+        if !interest.is_some_and(Interest::is_readable) {
+            return progress;
         }
-    }
-
-    fn on_command(&mut self, words: Vec<bytes::Bytes>) {
-        let (name, action) = command::plan(&words, &mut self.session);
-        self.server.figures.on_command(name);
-        match action {
-            Action::Answer(reply) => self.pipeline.push_answer(reply, None),
-            Action::Speak(protocol, reply) => self.pipeline.push_answer(reply, Some(protocol)),
-            Action::Info(sections) => {
-                let text = self.server.facts().text(&sections);
-                match sections.have("keyspace") {
-                    true => self.pipeline.push_call(Call::CountBehind(text), 0),
-                    false => self.pipeline.push_answer(Reply::Text(text), None),
-                }
+        let mut buffer = [MaybeUninit::uninit(); READ_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut buffer);
+        match stream.poll_read(context, &mut buffer) {
+            Poll::Pending => return progress,
+            // Many clients hang up without ending TLS.
+            Poll::Ready(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Err(error));
             }
-            Action::Time => self.pipeline.push_answer(self.server.time(), None),
-            Action::Quit(reply) => self.give_up(reply),
-            Action::Drop => self.reading = false,
-            Action::Call(call) => {
-                let size = words.iter().map(|word| word.len() + ARGUMENT_COST_BYTES);
-                self.pipeline.push_call(call, size.sum());
-            }
+            Poll::Ready(_) if buffer.filled().is_empty() => self.reading = false,
+            Poll::Ready(_) => self.on_read(buffer.filled()),
         }
+        Poll::Ready(Ok(()))
     }
 
     /// Answers a last time.

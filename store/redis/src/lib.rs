@@ -9,6 +9,7 @@
 //!
 //! * `splitter`, `inline`, `number`: bytes in, commands out; bounded, without I/O.
 //! * `command`, `glob`: the words of a command become an answer or a call. Without I/O.
+//! * `access`: logins, and the grants that a call needs.
 //! * `pipeline`: which commands of a connection run at the same time, and the order of the
 //!   answers. Without I/O.
 //! * `scripts`: what the scripts do that clients send.
@@ -25,8 +26,8 @@
 //!   again for a client.
 //! * Single commands are linearizable. `MSET`, `MGET`, `DEL` and `EXISTS` over several regions are
 //!   not one step, as they are in Redis, but one for each region; the error says how far it got.
-//!   What `EXEC` carries out is one step, as are `MSETNX`, `RENAME` and `COPY`: all keys have to lie in
-//!   one region, or nothing is done.
+//!   What `EXEC` carries out is one step, as are `MSETNX`, `RENAME` and `COPY`: one log entry, or under
+//!   locks if the keys lie in several regions.
 //!   Each answer of `SCAN` is a snapshot, and every key that stays is seen exactly once.
 //! * Answers leave in the order of the commands, and each is as if the commands of the connection
 //!   were carried out one by one. Those of a pipeline on different keys are carried out at the same
@@ -36,8 +37,8 @@
 //!
 //! # Not here
 //!
-//! Data types other than strings, transactions over several regions, scripts but those of locks,
-//! publish and subscribe, several databases, passwords, and Redis's cluster protocol, which is not
+//! Data types other than strings, scripts but those of locks,
+//! publish and subscribe, several databases, and Redis's cluster protocol, which is not
 //! needed.
 
 mod splitter;
@@ -45,6 +46,7 @@ mod splitter;
 mod inline;
 mod number;
 
+mod access;
 mod command;
 mod glob;
 
@@ -74,19 +76,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
-use tinykv_node::accept::Acceptor;
+use tinykv_node::accept::{Acceptor, listen};
 use tinykv_node::descriptors;
 use tinykv_node::failure::Failure;
 use tinykv_node::memory::Memory;
 use tinykv_node::process::Stop;
+use tinykv_node::security::Guard;
 use tinykv_node::spawn::Tasks;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 pub use transact::Multi;
@@ -128,6 +133,7 @@ pub struct ServerParts {
 #[derive(Debug)]
 pub struct Listener {
     acceptor: Acceptor,
+    guard: Arc<Guard>,
     address: SocketAddr,
 }
 
@@ -143,12 +149,19 @@ impl Listener {
             }
             _ => Failure::configuration(format!("cannot listen on --resp-addr {address}: {error}")),
         };
-        let listener = TcpListener::bind(address).await.map_err(refuse)?;
+        let listener = listen(address).map_err(refuse)?;
         let address = listener.local_addr().map_err(refuse)?;
         Ok(Listener {
             acceptor: Acceptor::new(listener, "RESP", Some(KEEPALIVE)),
+            guard: Arc::default(),
             address,
         })
+    }
+
+    /// The same behind a guard.
+    #[must_use]
+    pub fn guarded(self, guard: Arc<Guard>) -> Listener {
+        Listener { guard, ..self }
     }
 
     /// The address that is really bound; differs from the asked one when its port was 0.
@@ -230,27 +243,41 @@ impl RespServer {
     /// Takes connections until `stop` is requested; each lives in a task of its own, answers what
     /// it has begun, and ends.
     pub async fn serve(self: Arc<RespServer>, listener: Listener, tasks: Tasks, stop: Stop) {
-        let mut acceptor = listener.acceptor;
+        let Listener {
+            mut acceptor,
+            guard,
+            ..
+        } = listener;
+        let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {
-                stream = acceptor.next(|| {}) => self.take(stream, &tasks, &stop),
+                stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
+                    if let Some(permit) = self.admit(&stream) {
+                        let accepted = Arc::clone(&guard).accept(stream);
+                        handshakes.push(async move { (accepted.await, permit) });
+                    }
+                }
+                Some((accepted, permit)) = handshakes.next() => {
+                    let Some(accepted) = accepted else { continue };
+                    let (server, stop) = (Arc::clone(&self), stop.clone());
+                    tasks.spawn("resp connection", async move {
+                        connection::serve(server, accepted, stop).await;
+                        drop(permit);
+                    });
+                }
                 () = stop.requested() => return,
             }
         }
     }
 
-    fn take(self: &Arc<RespServer>, stream: TcpStream, tasks: &Tasks, stop: &Stop) {
-        let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else {
+    fn admit(&self, stream: &TcpStream) -> Option<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.connections).try_acquire_owned().ok();
+        if permit.is_none() {
             self.figures.on_refused();
             // It is closed whether it hears this or not.
             let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
-            return;
-        };
-        let (server, stop) = (Arc::clone(self), stop.clone());
-        tasks.spawn("resp connection", async move {
-            connection::serve(server, stream, stop).await;
-            drop(permit);
-        });
+        }
+        permit
     }
 
     /// Carries out a call, once there is room for it.

@@ -4,7 +4,7 @@ use tinykv_client::{Error, RawClient, TransactError};
 use tinykv_command::transaction::{Change, Step, Transacted, Transaction};
 
 use super::reply::Reply;
-use super::transact::{told, too_long, try_once};
+use super::transact::{Scope, hand_over, told, too_long};
 
 /// Takes steps in as few parts as regions allow, each of them as one, one after the other.
 pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Transacted, Reply> {
@@ -15,7 +15,7 @@ pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Tr
     while let Some(mut part) = parts.pop() {
         let steps = part.iter().map(|at| steps[*at].clone()).collect();
         let expected = Vec::new();
-        match try_once(client, Transaction { expected, steps }).await {
+        match hand_over(client, Transaction { expected, steps }, Scope::OneRegion).await {
             Ok(Transacted::Done(found)) => {
                 taken += part.len();
                 for (at, outcome) in part.into_iter().zip(found) {

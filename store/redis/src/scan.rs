@@ -13,7 +13,7 @@ use super::command::Page;
 use super::glob;
 use super::perform::{Outcome, Stores, refused};
 use super::reply::Reply;
-use super::transact::{hand_over, told};
+use super::transact::{Scope, hand_over, told};
 
 /// Bytes of keys after which a page is cut.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -74,7 +74,7 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
         return Ok(key);
     }
     let look = step(cursor, Change::Read);
-    let found = match hand_over(&stores.client, Transaction::one(look), true).await {
+    let found = match hand_over(&stores.client, Transaction::one(look), Scope::Keyspace).await {
         Ok(Transacted::Done(outcomes)) => outcomes.into_iter().flatten().next(),
         Ok(Transacted::Unexpected | Transacted::TooLong) => None,
         Err(error) => return Err(told(error)),
@@ -95,7 +95,7 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
         expiry: NextExpiry::After(CURSOR_AGE_MAX_MS),
     };
     let put = Transaction::one(step(cursor, put));
-    if let Err(error) = hand_over(&stores.client, put, true).await {
+    if let Err(error) = hand_over(&stores.client, put, Scope::Keyspace).await {
         tracing::debug!("a cursor is known to this store alone: {error}");
     }
     cursor

@@ -20,7 +20,7 @@ use super::reply::Reply;
 /// What becomes of a transaction of Redis's protocol whose keys lie in several regions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Multi {
-    /// It is refused.
+    /// It is carried out as one.
     #[default]
     Whole,
     /// Each region's part is carried out as one, unless keys are watched.
@@ -140,24 +140,27 @@ pub(super) async fn execute(
     Ok(Reply::Array(replies.collect()))
 }
 
-/// Has a transaction carried out by the leader of the region in which all its keys lie.
+/// Has a transaction carried out as one.
 async fn carry_out(client: &RawClient, transaction: Transaction) -> Result<Transacted, Reply> {
-    try_once(client, transaction).await.map_err(told)
+    hand_over(client, transaction, Scope::AnyRegions)
+        .await
+        .map_err(told)
 }
 
-/// The same, with the error as the client has it.
-pub(super) async fn try_once(
-    client: &RawClient,
-    transaction: Transaction,
-) -> Result<Transacted, TransactError> {
-    hand_over(client, transaction, false).await
+/// Where the keys of a transaction may lie.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    AnyRegions,
+    OneRegion,
+    /// In one region, under the prefixes of their keyspaces.
+    Keyspace,
 }
 
-/// The same, also for keys under the prefixes of their keyspaces.
+/// Hands a transaction to the leader of its lowest key.
 pub(super) async fn hand_over(
     client: &RawClient,
     transaction: Transaction,
-    has_keyspaces: bool,
+    scope: Scope,
 ) -> Result<Transacted, TransactError> {
     let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
     if keys.is_empty() {
@@ -169,11 +172,14 @@ pub(super) async fn hand_over(
     };
     let encoded = EncodedTransaction {
         keys,
-        has_keyspaces,
+        has_keyspaces: scope == Scope::Keyspace,
         access,
         command: transaction.encode(),
     };
-    let outcome = client.transact(encoded).await?;
+    let outcome = match scope {
+        Scope::AnyRegions => Box::pin(client.transact_anywhere(encoded)).await?,
+        Scope::OneRegion | Scope::Keyspace => client.transact(encoded).await?,
+    };
     Transacted::decode(&outcome).map_err(|error| {
         let message = format!("the outcome cannot be read: {error}");
         TransactError::Call(Error::Undetermined {
@@ -196,9 +202,9 @@ pub(super) fn told(error: TransactError) -> Reply {
         TransactError::Apart(keys) => {
             let [one, other] = keys.map(|key| key.escape_ascii().to_string());
             Reply::Error(format!(
-                "CROSSSLOT nothing was done: '{one}' and '{other}' lie in different regions; let \
-                 keys that are changed together begin alike, with a tag in braces, or send the \
-                 commands one by one"
+                "CROSSSLOT nothing was done: '{one}' and '{other}' lie in different regions, \
+                 which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
+                 let the keys begin alike, with a tag in braces"
             ))
         }
     }

@@ -1,7 +1,13 @@
-//! The bytes of this crate's own formats: one format byte, then fixed-width little-endian numbers
-//! and length-prefixed byte strings. Decoders take slices of the input and never panic.
+//! The bytes of formats: one format byte, then fixed-width little-endian numbers; byte strings and
+//! lists carry their length in four bytes.
+//!
+//! A decoder believes nothing: lengths are checked against what is left before anything is allocated.
+//! What it returns owns its bytes, so that no value pins the buffer that it was read from.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, Term};
+
+use crate::region::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 
 /// Bytes that are not what they should be. Whoever reads a file adds its name and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -15,59 +21,150 @@ pub struct FormatError {
     pub problem: &'static str,
 }
 
-pub(crate) struct Encoder {
+/// Values being written.
+pub struct Encoder {
     out: BytesMut,
 }
 
 impl Encoder {
-    pub(crate) fn new(format: u8) -> Encoder {
-        let mut out = BytesMut::with_capacity(64);
+    /// For a value of this format.
+    pub fn new(format: u8) -> Encoder {
+        Encoder::with_capacity(format, 64)
+    }
+
+    /// For a value of this format, and so many bytes.
+    pub fn with_capacity(format: u8, capacity: usize) -> Encoder {
+        let mut out = BytesMut::with_capacity(capacity);
         out.put_u8(format);
         Encoder { out }
     }
 
-    pub(crate) fn u8(&mut self, value: u8) {
+    /// One byte.
+    #[inline]
+    pub fn u8(&mut self, value: u8) {
         self.out.put_u8(value);
     }
 
-    pub(crate) fn u32(&mut self, value: u32) {
+    /// One byte that is 0 or 1.
+    #[inline]
+    pub fn flag(&mut self, value: bool) {
+        self.u8(u8::from(value));
+    }
+
+    /// Four bytes.
+    #[inline]
+    pub fn u32(&mut self, value: u32) {
         self.out.put_u32_le(value);
     }
 
-    pub(crate) fn u64(&mut self, value: u64) {
+    /// Eight bytes.
+    #[inline]
+    pub fn u64(&mut self, value: u64) {
         self.out.put_u64_le(value);
     }
 
-    pub(crate) fn bytes(&mut self, value: &[u8]) {
-        self.u32(u32::try_from(value.len()).expect("keys and states are far below 4 GiB"));
-        self.out.put_slice(value);
+    /// The length of what follows.
+    #[inline]
+    pub fn count(&mut self, count: usize) {
+        self.u32(u32::try_from(count).expect("lists and values are far below 4 Gi"));
     }
 
-    pub(crate) fn finish(self) -> Bytes {
+    /// A byte string.
+    #[inline]
+    pub fn bytes(&mut self, value: impl AsRef<[u8]>) {
+        self.count(value.as_ref().len());
+        self.out.put_slice(value.as_ref());
+    }
+
+    /// A list.
+    #[inline]
+    pub fn list<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        mut item: impl FnMut(&mut Encoder, T),
+    ) {
+        let items = items.into_iter();
+        self.count(items.len());
+        items.for_each(|it| item(self, it));
+    }
+
+    /// Something that may be missing.
+    #[inline]
+    pub fn option<T>(&mut self, value: Option<T>, some: impl FnOnce(&mut Encoder, T)) {
+        self.flag(value.is_some());
+        if let Some(value) = value {
+            some(self, value);
+        }
+    }
+
+    /// A place in a log.
+    #[inline]
+    pub fn entry_id(&mut self, id: EntryId) {
+        self.u64(id.term.0);
+        self.u64(id.index.0);
+    }
+
+    /// An epoch.
+    #[inline]
+    pub fn epoch(&mut self, epoch: RegionEpoch) {
+        self.u64(epoch.conf_ver);
+        self.u64(epoch.version);
+    }
+
+    /// A peer.
+    #[inline]
+    pub fn peer(&mut self, peer: Peer) {
+        self.u64(peer.id.0);
+        self.u64(peer.store.0);
+        self.u8(match peer.role {
+            PeerRole::Voter => 0,
+            PeerRole::Learner => 1,
+            PeerRole::IncomingVoter => 2,
+            PeerRole::DemotingVoter => 3,
+            PeerRole::LeavingVoter => 4,
+        });
+    }
+
+    /// A region.
+    pub fn region(&mut self, region: &Region) {
+        self.u64(region.id.0);
+        self.bytes(&region.start);
+        self.bytes(&region.end);
+        self.epoch(region.epoch);
+        self.list(&region.peers, |out, peer| out.peer(*peer));
+    }
+
+    /// All that was written.
+    pub fn finish(self) -> Bytes {
         self.out.freeze()
     }
 }
 
-pub(crate) struct Decoder<'a> {
+/// Values being read, in the order in which they were written. Each method fails where the bytes end
+/// too early or are no such value.
+pub struct Decoder<'a> {
     what: &'static str,
-    input: &'a Bytes,
+    input: &'a [u8],
     at: usize,
 }
 
 impl<'a> Decoder<'a> {
-    pub(crate) fn new(
-        input: &'a Bytes,
+    /// Of bytes that should be `what`, in this format.
+    pub fn new(
+        input: &'a [u8],
         format: u8,
         what: &'static str,
     ) -> Result<Decoder<'a>, FormatError> {
         let mut decoder = Decoder { what, input, at: 0 };
-        if decoder.u8()? != format {
-            return Err(decoder.error("unknown format"));
+        match decoder.u8()? == format {
+            true => Ok(decoder),
+            false => Err(decoder.error("unknown format")),
         }
-        Ok(decoder)
     }
 
-    pub(crate) fn error(&self, problem: &'static str) -> FormatError {
+    /// An error at the place where reading stands.
+    #[cold]
+    pub fn error(&self, problem: &'static str) -> FormatError {
         FormatError {
             what: self.what,
             at: self.at,
@@ -75,11 +172,15 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, FormatError> {
-        Ok(self.fixed::<1>()?[0])
+    /// One byte.
+    #[inline]
+    pub fn u8(&mut self) -> Result<u8, FormatError> {
+        Ok(self.take(1)?[0])
     }
 
-    pub(crate) fn flag(&mut self) -> Result<bool, FormatError> {
+    /// One byte that is 0 or 1.
+    #[inline]
+    pub fn flag(&mut self) -> Result<bool, FormatError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -87,45 +188,129 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, FormatError> {
-        Ok(u32::from_le_bytes(self.fixed()?))
+    /// Four bytes.
+    #[inline]
+    pub fn u32(&mut self) -> Result<u32, FormatError> {
+        let bytes = self.take(4)?.first_chunk().copied();
+        Ok(u32::from_le_bytes(bytes.expect("four bytes were taken")))
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, FormatError> {
-        Ok(u64::from_le_bytes(self.fixed()?))
+    /// Eight bytes.
+    #[inline]
+    pub fn u64(&mut self) -> Result<u64, FormatError> {
+        let bytes = self.take(8)?.first_chunk().copied();
+        Ok(u64::from_le_bytes(bytes.expect("eight bytes were taken")))
     }
 
-    pub(crate) fn bytes(&mut self) -> Result<Bytes, FormatError> {
-        let len = self.u32()? as usize;
-        let end = self
-            .at
-            .checked_add(len)
-            .filter(|end| *end <= self.input.len());
-        let end = end.ok_or_else(|| self.error("length beyond the end"))?;
-        let bytes = self.input.slice(self.at..end);
-        self.at = end;
-        Ok(bytes)
+    /// A byte string.
+    #[inline]
+    pub fn bytes(&mut self) -> Result<Bytes, FormatError> {
+        let len = self.u32()?;
+        Ok(Bytes::copy_from_slice(self.take(len as usize)?))
     }
 
-    pub(crate) fn rest(self) -> Bytes {
-        self.input.slice(self.at..)
+    /// Text.
+    pub fn text(&mut self) -> Result<String, FormatError> {
+        let bytes = self.bytes()?.into();
+        String::from_utf8(bytes).map_err(|_| self.error("no UTF-8 text"))
     }
 
-    pub(crate) fn end(&self) -> Result<(), FormatError> {
-        if self.at == self.input.len() {
-            Ok(())
-        } else {
-            Err(self.error("bytes left over"))
+    /// A list.
+    #[inline]
+    pub fn list<T, C: FromIterator<T>>(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> Result<T, FormatError>,
+    ) -> Result<C, FormatError> {
+        let count = self.u32()?;
+        // Nothing is allocated ahead: a wrong count ends with the input.
+        let mut items = Vec::new();
+        for _ in 0..count {
+            items.push(item(self)?);
+        }
+        Ok(items.into_iter().collect())
+    }
+
+    /// Something that may be missing.
+    #[inline]
+    pub fn option<T>(
+        &mut self,
+        some: impl FnOnce(&mut Self) -> Result<T, FormatError>,
+    ) -> Result<Option<T>, FormatError> {
+        match self.flag()? {
+            true => some(self).map(Some),
+            false => Ok(None),
         }
     }
 
-    fn fixed<const N: usize>(&mut self) -> Result<[u8; N], FormatError> {
-        let bytes = self
-            .input
-            .get(self.at..self.at + N)
-            .and_then(|slice| slice.first_chunk::<N>());
-        let bytes = *bytes.ok_or_else(|| self.error("ends too early"))?;
-        self.at += N;
-        Ok(bytes)
+    /// A place in a log.
+    #[inline]
+    pub fn entry_id(&mut self) -> Result<EntryId, FormatError> {
+        Ok(EntryId {
+            term: Term(self.u64()?),
+            index: LogIndex(self.u64()?),
+        })
+    }
+
+    /// An epoch.
+    #[inline]
+    pub fn epoch(&mut self) -> Result<RegionEpoch, FormatError> {
+        Ok(RegionEpoch {
+            conf_ver: self.u64()?,
+            version: self.u64()?,
+        })
+    }
+
+    /// A peer.
+    #[inline]
+    pub fn peer(&mut self) -> Result<Peer, FormatError> {
+        let id = PeerId(self.u64()?);
+        let store = StoreId(self.u64()?);
+        let role = match self.u8()? {
+            0 => PeerRole::Voter,
+            1 => PeerRole::Learner,
+            2 => PeerRole::IncomingVoter,
+            3 => PeerRole::DemotingVoter,
+            4 => PeerRole::LeavingVoter,
+            _ => return Err(self.error("unknown role of a peer")),
+        };
+        Ok(Peer { id, store, role })
+    }
+
+    /// A region.
+    pub fn region(&mut self) -> Result<Region, FormatError> {
+        Ok(Region {
+            id: GroupId(self.u64()?),
+            start: self.bytes()?,
+            end: self.bytes()?,
+            epoch: self.epoch()?,
+            peers: self.list(Decoder::peer)?,
+        })
+    }
+
+    /// Whether all was read: a later release may have written more.
+    pub fn is_at_end(&self) -> bool {
+        self.at == self.input.len()
+    }
+
+    /// All that is left.
+    pub fn rest(self) -> &'a [u8] {
+        &self.input[self.at..]
+    }
+
+    /// Fails if anything is left.
+    pub fn end(&self) -> Result<(), FormatError> {
+        match self.is_at_end() {
+            true => Ok(()),
+            false => Err(self.error("bytes left over")),
+        }
+    }
+
+    #[inline]
+    fn take(&mut self, len: usize) -> Result<&'a [u8], FormatError> {
+        let end = self.at.checked_add(len);
+        let taken = end.and_then(|end| self.input.get(self.at..end));
+        let taken = taken.ok_or_else(|| self.error("ends too early"))?;
+        self.at += len;
+        Ok(taken)
     }
 }

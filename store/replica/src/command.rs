@@ -9,10 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_raft::{Entry, EntryId, GroupId, MembershipChange, MembershipStep, Payload, PeerId};
 
 use crate::codec::{Decoder, Encoder, FormatError};
-use crate::merge::{decode_entry_id, encode_entry_id};
-use crate::region::{
-    Peer, Region, RegionEpoch, RegionState, decode_peer, decode_region, encode_peer, encode_region,
-};
+use crate::region::{Peer, Region, RegionEpoch, RegionState};
 use crate::split::{CHILDREN_MAX, SplitIds};
 
 const FORMAT_COMMAND: u8 = 1;
@@ -62,8 +59,7 @@ impl Command {
             AdminCommand::Open => (KIND_OPEN, Bytes::new()),
             AdminCommand::Split { keys, ids } => (KIND_SPLIT, encode_split(keys, ids)),
             AdminCommand::PrepareMerge { target } => {
-                let body = encode_merge(|to| encode_region(target, to));
-                (KIND_PREPARE_MERGE, body)
+                (KIND_PREPARE_MERGE, encode_merge(|to| to.region(target)))
             }
             AdminCommand::CommitMerge { source } => {
                 (KIND_COMMIT_MERGE, encode_merge(|to| source.encode_into(to)))
@@ -71,10 +67,10 @@ impl Command {
             AdminCommand::DeclineMerge { source } => {
                 (KIND_DECLINE_MERGE, encode_merge(|to| to.u64(source.0)))
             }
-            AdminCommand::RollbackMerge { prepared } => {
-                let body = encode_merge(|to| encode_entry_id(*prepared, to));
-                (KIND_ROLLBACK_MERGE, body)
-            }
+            AdminCommand::RollbackMerge { prepared } => (
+                KIND_ROLLBACK_MERGE,
+                encode_merge(|to| to.entry_id(*prepared)),
+            ),
             AdminCommand::Check { id } => (KIND_CHECK, Bytes::copy_from_slice(&id.to_le_bytes())),
         };
         let mut out = header(epoch, kind, body.len());
@@ -171,39 +167,25 @@ pub(crate) enum Decoded {
 pub(crate) fn decode_entry(encoded: &Bytes) -> Result<Decoded, FormatError> {
     let mut from = Decoder::new(encoded, FORMAT_COMMAND, "command")?;
     let kind = from.u8()?;
-    let epoch = RegionEpoch {
-        conf_ver: from.u64()?,
-        version: from.u64()?,
-    };
-    match kind {
-        KIND_MACHINE => Ok(Decoded::Machine {
-            epoch,
-            body: from.rest(),
-        }),
-        KIND_OPEN => Ok(Decoded::Admin {
-            epoch,
-            command: AdminCommand::Open,
-        }),
-        KIND_SPLIT => Ok(Decoded::Admin {
-            epoch,
-            command: decode_split(from)?,
-        }),
+    let epoch = from.epoch()?;
+    let command = match kind {
+        KIND_MACHINE => {
+            let body = encoded.slice(HEADER_LEN..);
+            return Ok(Decoded::Machine { epoch, body });
+        }
+        KIND_OPEN => AdminCommand::Open,
+        KIND_SPLIT => decode_split(from.rest())?,
         KIND_PREPARE_MERGE | KIND_COMMIT_MERGE | KIND_DECLINE_MERGE | KIND_ROLLBACK_MERGE => {
-            Ok(Decoded::Admin {
-                epoch,
-                command: decode_merge(kind, from)?,
-            })
+            decode_merge(kind, from.rest())?
         }
         KIND_CHECK => {
             let id = from.u64()?;
             from.end()?;
-            Ok(Decoded::Admin {
-                epoch,
-                command: AdminCommand::Check { id },
-            })
+            AdminCommand::Check { id }
         }
-        _ => Err(from.error("unknown kind of command")),
-    }
+        _ => return Err(from.error("unknown kind of command")),
+    };
+    Ok(Decoded::Admin { epoch, command })
 }
 
 fn encode_merge(write: impl FnOnce(&mut Encoder)) -> Bytes {
@@ -212,12 +194,11 @@ fn encode_merge(write: impl FnOnce(&mut Encoder)) -> Bytes {
     to.finish()
 }
 
-fn decode_merge(kind: u8, entry: Decoder<'_>) -> Result<AdminCommand, FormatError> {
-    let body = entry.rest();
-    let mut from = Decoder::new(&body, FORMAT_MERGE, "merge")?;
+fn decode_merge(kind: u8, body: &[u8]) -> Result<AdminCommand, FormatError> {
+    let mut from = Decoder::new(body, FORMAT_MERGE, "merge")?;
     let command = match kind {
         KIND_PREPARE_MERGE => AdminCommand::PrepareMerge {
-            target: decode_region(&mut from)?,
+            target: from.region()?,
         },
         KIND_COMMIT_MERGE => AdminCommand::CommitMerge {
             source: Box::new(RegionState::decode_from(&mut from)?),
@@ -226,7 +207,7 @@ fn decode_merge(kind: u8, entry: Decoder<'_>) -> Result<AdminCommand, FormatErro
             source: GroupId(from.u64()?),
         },
         _ => AdminCommand::RollbackMerge {
-            prepared: decode_entry_id(&mut from)?,
+            prepared: from.entry_id()?,
         },
     };
     from.end()?;
@@ -247,48 +228,26 @@ pub(crate) fn is_readable(entry: &Entry) -> bool {
 }
 
 fn encode_split(keys: &[Bytes], ids: &[SplitIds]) -> Bytes {
-    let count = |length: usize| u32::try_from(length).expect("they are few");
     let mut to = Encoder::new(FORMAT_SPLIT);
-    to.u32(count(keys.len()));
-    for key in keys {
-        to.bytes(key);
-    }
-    to.u32(count(ids.len()));
-    for child in ids {
+    to.list(keys, Encoder::bytes);
+    to.list(ids, |to, child| {
         to.u64(child.region.0);
-        to.u32(count(child.peers.len()));
-        for peer in &child.peers {
-            to.u64(peer.0);
-        }
-    }
+        to.list(&child.peers, |to, peer| to.u64(peer.0));
+    });
     to.finish()
 }
 
-fn decode_split(entry: Decoder<'_>) -> Result<AdminCommand, FormatError> {
-    let body = entry.rest();
-    let mut from = Decoder::new(&body, FORMAT_SPLIT, "split")?;
-    let too_many = |count: u32| count as usize > CHILDREN_MAX;
-    let count = from.u32()?;
-    if too_many(count) {
-        return Err(from.error("too many keys"));
-    }
-    let mut keys = Vec::new();
-    for _ in 0..count {
-        // A copy: it becomes a region's bound, and should not keep the entry in memory.
-        keys.push(Bytes::copy_from_slice(&from.bytes()?));
-    }
-    let count = from.u32()?;
-    if too_many(count) {
-        return Err(from.error("too many children"));
-    }
-    let mut ids = Vec::new();
-    for _ in 0..count {
-        let region = GroupId(from.u64()?);
-        let mut peers = Vec::new();
-        for _ in 0..from.u32()? {
-            peers.push(PeerId(from.u64()?));
-        }
-        ids.push(SplitIds { region, peers });
+fn decode_split(body: &[u8]) -> Result<AdminCommand, FormatError> {
+    let mut from = Decoder::new(body, FORMAT_SPLIT, "split")?;
+    let keys: Vec<Bytes> = from.list(Decoder::bytes)?;
+    let ids: Vec<SplitIds> = from.list(|from| {
+        Ok(SplitIds {
+            region: GroupId(from.u64()?),
+            peers: from.list(|from| from.u64().map(PeerId))?,
+        })
+    })?;
+    if keys.len() > CHILDREN_MAX || ids.len() > CHILDREN_MAX {
+        return Err(from.error("too many keys or children"));
     }
     from.end()?;
     Ok(AdminCommand::Split { keys, ids })
@@ -352,49 +311,34 @@ impl MembershipContext {
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_MEMBERSHIP);
-        to.u64(self.epoch.conf_ver);
-        to.u64(self.epoch.version);
-        to.u32(u32::try_from(self.changes.len()).expect("changes are few"));
-        for change in &self.changes {
+        to.epoch(self.epoch);
+        to.list(&self.changes, |to, change| {
+            to.u8(match change {
+                PeerChange::AddLearner(_) => 0,
+                PeerChange::Promote(_) => 1,
+                PeerChange::Remove(_) => 2,
+                PeerChange::Demote(_) => 3,
+            });
             match change {
-                PeerChange::AddLearner(peer) => {
-                    to.u8(0);
-                    encode_peer(*peer, &mut to);
-                }
-                PeerChange::Promote(id) => {
-                    to.u8(1);
-                    to.u64(id.0);
-                }
-                PeerChange::Remove(id) => {
-                    to.u8(2);
-                    to.u64(id.0);
-                }
-                PeerChange::Demote(id) => {
-                    to.u8(3);
-                    to.u64(id.0);
-                }
+                PeerChange::AddLearner(peer) => to.peer(*peer),
+                other => to.u64(other.peer().0),
             }
-        }
+        });
         to.finish()
     }
 
     pub(crate) fn decode(bytes: &Bytes) -> Result<MembershipContext, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_MEMBERSHIP, "membership change")?;
-        let epoch = RegionEpoch {
-            conf_ver: from.u64()?,
-            version: from.u64()?,
-        };
-        let count = from.u32()?;
-        let mut changes = Vec::new();
-        for _ in 0..count {
-            changes.push(match from.u8()? {
-                0 => PeerChange::AddLearner(decode_peer(&mut from)?),
+        let epoch = from.epoch()?;
+        let changes = from.list(|from| {
+            Ok(match from.u8()? {
+                0 => PeerChange::AddLearner(from.peer()?),
                 1 => PeerChange::Promote(PeerId(from.u64()?)),
                 2 => PeerChange::Remove(PeerId(from.u64()?)),
                 3 => PeerChange::Demote(PeerId(from.u64()?)),
                 _ => return Err(from.error("unknown kind of change")),
-            });
-        }
+            })
+        })?;
         from.end()?;
         Ok(MembershipContext { epoch, changes })
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_raft::Willingness;
+use tinykv_raft::LeaderPriority;
 
 use crate::region::StoreId;
 
@@ -22,13 +22,16 @@ pub struct ShardConfig {
     /// Ticks without a leader before an election, at most. Default 20.
     pub election_ticks_max: u32,
     /// How long a voter that answered its leader helps no other. Default 500 ms.
-    pub promise: Duration,
+    pub vote_hold: Duration,
     /// Bytes of entries in one append. Default 256 KiB.
     pub append_bytes_max: usize,
     /// Bytes of appends under way to one follower. Default 4 MiB.
     pub in_flight_bytes_max: usize,
     /// Appends under way to one follower. Default 128.
     pub in_flight_messages_max: usize,
+    /// Whether followers hear of the commit of a command only with the next append or heartbeat. For machines
+    /// that are read on their leader alone. Default false.
+    pub defers_commit_notices: bool,
     /// Bytes proposed and not yet committed in one group; above, [`crate::BusyReason::Uncommitted`].
     /// Default 16 MiB.
     pub uncommitted_bytes_max: usize,
@@ -53,16 +56,16 @@ pub struct ShardConfig {
     /// How long the campaigns of all groups whose leaders died together may take to begin. Default
     /// 500 ms.
     pub campaign_spread_max: Duration,
-    /// Ticks without any request after which a group that is at rest sleeps ([`crate::Rest`]), if its
+    /// Ticks without any request after which a group that is at rest sleeps ([`crate::HibernationMessage`]), if its
     /// stores are [fresh](crate::Event::StoreFresh). `None`, the default, is never;
     /// [`ShardConfig::HIBERNATE_AFTER_TICKS`] is what stores should have.
     pub hibernate_after_ticks: Option<u32>,
     /// Ticks after which a frozen region whose peers do not all get the rest of its log asks its target
     /// to decline the merge. Default 100.
     pub merge_patience_ticks: u32,
-    /// Whether this store wants to lead. Default willing. [`crate::Event::SetWillingness`] changes
+    /// Whether this store wants to lead. Default willing. [`crate::Event::SetLeaderPriority`] changes
     /// it.
-    pub willingness: Willingness,
+    pub leader_priority: LeaderPriority,
     /// Whether [`crate::Effects::observed`] is filled. Default false.
     pub observe: bool,
     /// Whether the log was ever found damaged below what was acknowledged: peers may have lived
@@ -83,10 +86,11 @@ impl ShardConfig {
             heartbeat_ticks: 2,
             election_ticks_min: 10,
             election_ticks_max: 20,
-            promise: Duration::from_millis(500),
+            vote_hold: Duration::from_millis(500),
             append_bytes_max: 256 << 10,
             in_flight_bytes_max: 4 << 20,
             in_flight_messages_max: 128,
+            defers_commit_notices: false,
             uncommitted_bytes_max: 16 << 20,
             memory_bytes_max: 1 << 20,
             waiters_max: 16_384,
@@ -99,7 +103,7 @@ impl ShardConfig {
             campaign_spread_max: Duration::from_millis(500),
             hibernate_after_ticks: None,
             merge_patience_ticks: 100,
-            willingness: Willingness::Willing,
+            leader_priority: LeaderPriority::Normal,
             observe: false,
             log_was_damaged: false,
         }

@@ -72,7 +72,10 @@ impl<R> Effects<R> {
         mut shell: impl FnMut(Effect<R>) -> Result<(), E>,
     ) -> Result<(), E> {
         let shell = &mut shell;
-        let persist = self.log_write();
+        let mut persist = self.log_write();
+        let is_plain = |change: &RegionChange| matches!(change, RegionChange::Machine(_));
+        let is_ordinary = self.damaged.is_empty() && self.region_changes.iter().all(is_plain);
+        let appends = persist.take_if(|write| is_ordinary && only_appends(write));
         let regions = self.region_changes.iter().filter_map(RegionChange::region);
 
         // No read is served in a lease once anything leaves that may end it (C2).
@@ -83,6 +86,8 @@ impl<R> Effects<R> {
         if !self.messages.is_empty() {
             shell(Effect::Send(self.messages))?;
         }
+        // New entries say nothing about what is applied, so they are synced while earlier ones are.
+        each(appends, Effect::Persist, shell)?;
         if !self.apply.is_empty() {
             shell(Effect::Write(self.apply))?;
         }
@@ -133,6 +138,12 @@ impl<R> Effects<R> {
         };
         self.persist.map(write)
     }
+}
+
+fn only_appends(write: &LogWrite) -> bool {
+    use tinykv_wal::Record::{Entries, HardState};
+    let mut records = write.batch.records.iter();
+    records.all(|record| matches!(record, Entries { .. } | HardState { .. }))
 }
 
 fn each<T, R, E>(

@@ -162,6 +162,8 @@ pub enum RegionChange {
         /// Range, epoch, peers, whether it is open.
         state: Arc<RegionState>,
     },
+    /// A command has changed what the state machine keeps in the region's state, and nothing else of it.
+    Machine(Arc<RegionState>),
     /// Who leads, as far as this peer knows, has changed.
     Leader {
         /// The group.
@@ -190,7 +192,9 @@ impl RegionChange {
     pub fn region(&self) -> Option<&Region> {
         match self {
             RegionChange::Region { state, .. } => Some(&state.region),
-            RegionChange::Leader { .. } | RegionChange::Gone { .. } => None,
+            RegionChange::Machine(_) | RegionChange::Leader { .. } | RegionChange::Gone { .. } => {
+                None
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_raft::{
-    Entry, EntryId, GroupId, LogIndex, Message, MessageBody, PeerId, Term, Willingness,
+    Entry, EntryId, GroupId, LeaderPriority, LogIndex, Message, MessageBody, PeerId, Term,
 };
 
 use crate::command::{AdminCommand, Command, PeerChange};
@@ -117,10 +117,10 @@ pub enum Event {
     /// A store that was fresh is silent, or has started again: groups shared with it wake, and those
     /// that it led elect, one after the other.
     StoreLost(StoreId),
-    /// Whether this store wants to lead, from now on ([`ShardConfig::willingness`](crate::ShardConfig)).
-    /// A reluctant one hands its offices to others one by one, declines new ones, and leads only
+    /// Whether this store wants to lead, from now on ([`ShardConfig::leader_priority`](crate::ShardConfig)).
+    /// A reluctant one hands its leaderships to others one by one, declines new ones, and leads only
     /// what nobody else does.
-    SetWillingness(Willingness),
+    SetLeaderPriority(LeaderPriority),
     /// Ids of peers from this one on were given out only after this process had recovered: who has
     /// one never lived here before. Needed where [`ShardConfig::log_was_damaged`](crate::ShardConfig);
     /// only the first one counts.
@@ -167,7 +167,7 @@ impl PeerMessage {
             PeerBody::Gone
             | PeerBody::Probe
             | PeerBody::AskedBy(_)
-            | PeerBody::Rest(_)
+            | PeerBody::Hibernation(_)
             | PeerBody::Merge(_) => false,
         }
     }
@@ -190,7 +190,7 @@ pub enum PeerBody {
     /// that peer as if it had asked the leader, never passed on again.
     AskedBy(Peer),
     /// About the sleep of the group.
-    Rest(Rest),
+    Hibernation(HibernationMessage),
     /// About a merge.
     Merge(MergeWord),
 }
@@ -306,7 +306,7 @@ pub enum SourceStopped {
 /// agree, it tells them and sleeps. Any of these may be lost: who sleeps alone is woken by the others,
 /// and who wakes alone wakes the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum HibernationMessage {
     /// The leader: "I lead this term, everything up to this entry, the last, is applied, and I have
     /// nothing to do. And you?"
     Ask {
@@ -347,8 +347,11 @@ pub struct Proposal {
     pub term: Option<Term>,
     /// What to propose.
     pub command: Command,
-    /// Not proposed at or after this time (K4); answered then at the latest.
+    /// Not proposed at or after this time (K4).
     pub deadline: Duration,
+    /// Answered at this time at the latest. [`Duration::MAX`]: only when the fate of the command is known,
+    /// or this peer is gone.
+    pub answer_by: Duration,
     /// Who gets the outcome.
     pub waiter: WaiterId,
 }

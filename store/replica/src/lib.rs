@@ -31,7 +31,7 @@
 //! * The lease is published only when an entry of the own term is applied, and is void before
 //!   anything leaves that could end it.
 //! * A tombstone is durable before the data goes, the data is gone durably before a younger peer of
-//!   the group may be born, and the dead peer (or an elder) never comes back (M7).
+//!   the group may be born, and the dead peer (or an older one) never comes back (M7).
 //! * A snapshot replaces data only after its `Installing` record is durable; until then and until it
 //!   is installed nothing is applied.
 //! * The log is cut only up to what the engine has flushed, and not before those who live have it,
@@ -51,7 +51,7 @@
 //!   parent's new state and the children's first ones.
 //! * A child found by a restart whose parent has lost the split does nothing until the parent here
 //!   has applied it again, by its own log. A parent is not destroyed before its last split is flushed.
-//! * From proposing a split until applying it the lease is not renewed, and a newborn neither votes
+//! * From proposing a split until applying it the lease is not renewed, and a new child neither votes
 //!   nor campaigns for one promise, so that no child has a leader while the parent's leader of old
 //!   may still serve its keys. The child beside a parent's leader that has applied the split need
 //!   not wait: there is no lease on its keys any more.
@@ -87,13 +87,13 @@
 //!
 //! A group in which nothing happens sleeps: no ticks, no messages, and its lease lapses
 //! ([`ShardConfig::hibernate_after_ticks`]). Its leader asks all peers, and only when all are caught up
-//! and have agreed it tells them and sleeps itself ([`Rest`]). The shard ticks only who is awake. Sleep
-//! changes cost, never safety: what binds a peer binds it asleep, too.
+//! and have agreed it tells them and sleeps itself ([`HibernationMessage`]). The shard ticks only who is awake. Sleep
+//! changes cost, never safety: what binds a peer also binds it while it hibernates.
 //!
 //! * Any request, entry or heartbeat wakes. A sleeping voter that is asked for its vote refuses once,
-//!   wakes, and wakes the leader ([`Rest::Wake`]), which calls at once; if it does not, the voter is
+//!   wakes, and wakes the leader ([`HibernationMessage::Wake`]), which calls at once; if it does not, the voter is
 //!   free. Likewise a sleeping follower that a client asks. Who is asked for a vote by the very leader it
-//!   sleeps under, or is disowned by it ([`Rest::Disown`]), waits for nobody.
+//!   sleeps under, or is disowned by it ([`HibernationMessage::Disown`]), waits for nobody.
 //! * Nobody sleeps unless the stores that matter to it are fresh: for a leader those of all peers, for
 //!   the others the leader's. When one is lost, those wake that slept because it was fresh, and those
 //!   that it led campaign, staggered ([`ShardConfig::campaign_stagger`]).
@@ -151,7 +151,7 @@ mod run;
 mod shard;
 mod tombstone;
 
-pub use codec::FormatError;
+pub use codec::{Decoder, Encoder, FormatError};
 pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;
 pub use effect::Effect;
@@ -160,8 +160,9 @@ pub use effects::{
     PersistToken, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
 };
 pub use event::{
-    AdminAction, AdminRequest, Birth, Event, InstallError, LocalBody, LocalMessage, MergeRequest,
-    MergeWord, PeerBody, PeerMessage, Proposal, ReadRequest, ReceivedSnapshot, Rest, SourceStopped,
+    AdminAction, AdminRequest, Birth, Event, HibernationMessage, InstallError, LocalBody,
+    LocalMessage, MergeRequest, MergeWord, PeerBody, PeerMessage, Proposal, ReadRequest,
+    ReceivedSnapshot, SourceStopped,
 };
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
 pub use machine::{
@@ -184,4 +185,4 @@ pub use shard::{
     Factory, RecoverError, RecoveredReplica, RecoveredTombstone, Shard, recover_beside,
 };
 pub use split::SplitIds;
-pub use store_liveness::{Heartbeat, LivenessConfig, LivenessNews, StoreLiveness};
+pub use store_liveness::{Heartbeat, LivenessChanges, LivenessConfig, StoreLiveness};

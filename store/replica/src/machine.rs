@@ -20,6 +20,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// What the waiter of a command gets.
     type Reply: Clone + Send + 'static;
 
+    /// A command, taken apart.
+    type Command;
+
     /// The engine ranges that hold a region's data, without its metadata key: what snapshots
     /// carry, installs replace, and destruction drops.
     fn ranges(region: &Region) -> Vec<KeyRange>;
@@ -27,13 +30,16 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The engine key under which a group's [`RegionState`] is kept; outside all ranges.
     fn state_key(group: GroupId) -> Bytes;
 
-    /// Whether a command is well formed and lies within the region. Asked at propose and again at
-    /// apply, so it must depend on nothing but its arguments.
-    fn check(region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal>;
+    /// Takes a command apart: once where it is proposed, and once where it is applied.
+    fn decode(command: &Bytes) -> Result<Self::Command, Refusal>;
+
+    /// Whether a command lies within the region. Asked at propose and again at apply, so it must depend
+    /// on nothing but its arguments.
+    fn check(region: &Arc<Region>, command: &Self::Command) -> Result<(), Refusal>;
 
     /// Engine keys whose values [`StateMachine::apply`] will need to decide. The shell reads them
     /// into the cache while the entry replicates; purely a hint.
-    fn wanted(_command: &Bytes) -> Vec<Bytes> {
+    fn wanted(_command: &Self::Command) -> Vec<Bytes> {
         Vec::new()
     }
 
@@ -67,7 +73,7 @@ pub trait StateMachine: Sized + Send + 'static {
         &mut self,
         region: &Arc<Region>,
         entry: EntryId,
-        command: &Bytes,
+        command: Self::Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Self::Reply, NeedsKeys>;
 }

@@ -3,7 +3,7 @@
 //! Why this is safe, and in which order it happens, stands in `shard/merging.rs`.
 
 use bytes::Bytes;
-use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
+use tinykv_raft::{EntryId, GroupId};
 
 use crate::codec::{Decoder, Encoder, FormatError};
 use crate::machine::StateMachine;
@@ -102,21 +102,18 @@ impl Freeze {
 }
 
 impl MergeTarget {
-    pub(crate) fn encode_into(&self, to: &mut Encoder) {
+    /// Appends it to what is being written.
+    pub fn encode_into(&self, to: &mut Encoder) {
         to.u64(self.group.0);
-        to.u8(u8::from(self.start.is_some()));
-        if let Some(start) = &self.start {
-            to.bytes(start);
-        }
+        to.option(self.start.as_ref(), Encoder::bytes);
     }
 
-    pub(crate) fn decode_from(from: &mut Decoder<'_>) -> Result<MergeTarget, FormatError> {
-        let group = GroupId(from.u64()?);
-        let start = match from.flag()? {
-            true => Some(from.bytes()?),
-            false => None,
-        };
-        Ok(MergeTarget { group, start })
+    /// The opposite of [`MergeTarget::encode_into`].
+    pub fn decode_from(from: &mut Decoder<'_>) -> Result<MergeTarget, FormatError> {
+        Ok(MergeTarget {
+            group: GroupId(from.u64()?),
+            start: from.option(Decoder::bytes)?,
+        })
     }
 }
 
@@ -159,23 +156,21 @@ impl Merges {
             MergePhase::Apart => to.u8(0),
             MergePhase::Frozen(freeze) => {
                 to.u8(1);
-                encode_entry_id(freeze.prepared, to);
+                to.entry_id(freeze.prepared);
                 to.u64(freeze.target.0);
                 to.bytes(&freeze.start);
-                to.u64(freeze.epoch.conf_ver);
-                to.u64(freeze.epoch.version);
+                to.epoch(freeze.epoch);
             }
             MergePhase::Merged { into } => {
                 to.u8(2);
                 into.encode_into(to);
             }
         }
-        to.u32(u32::try_from(self.absorbed.len()).expect("they are few"));
-        for absorbed in &self.absorbed {
+        to.list(&self.absorbed, |to, absorbed| {
             to.u64(absorbed.group.0);
             to.u64(absorbed.version);
-            to.u8(u8::from(absorbed.is_inherited));
-        }
+            to.flag(absorbed.is_inherited);
+        });
         to.u64(self.forgotten);
         to.u64(self.forgotten_inherited);
     }
@@ -184,30 +179,25 @@ impl Merges {
         let phase = match from.u8()? {
             0 => MergePhase::Apart,
             1 => MergePhase::Frozen(Freeze {
-                prepared: decode_entry_id(from)?,
+                prepared: from.entry_id()?,
                 target: GroupId(from.u64()?),
                 start: from.bytes()?,
-                epoch: RegionEpoch {
-                    conf_ver: from.u64()?,
-                    version: from.u64()?,
-                },
+                epoch: from.epoch()?,
             }),
             2 => MergePhase::Merged {
                 into: MergeTarget::decode_from(from)?,
             },
             _ => return Err(from.error("unknown phase of a merge")),
         };
-        let count = from.u32()?;
-        if count as usize > ABSORBED_MAX {
-            return Err(from.error("more is remembered than there is room for"));
-        }
-        let mut absorbed = Vec::new();
-        for _ in 0..count {
-            absorbed.push(Absorbed {
+        let absorbed: Vec<Absorbed> = from.list(|from| {
+            Ok(Absorbed {
                 group: GroupId(from.u64()?),
                 version: from.u64()?,
                 is_inherited: from.flag()?,
-            });
+            })
+        })?;
+        if absorbed.len() > ABSORBED_MAX {
+            return Err(from.error("more is remembered than there is room for"));
         }
         Ok(Merges {
             phase,
@@ -216,18 +206,6 @@ impl Merges {
             forgotten_inherited: from.u64()?,
         })
     }
-}
-
-pub(crate) fn encode_entry_id(id: EntryId, to: &mut Encoder) {
-    to.u64(id.term.0);
-    to.u64(id.index.0);
-}
-
-pub(crate) fn decode_entry_id(from: &mut Decoder<'_>) -> Result<EntryId, FormatError> {
-    Ok(EntryId {
-        term: Term(from.u64()?),
-        index: LogIndex(from.u64()?),
-    })
 }
 
 /// Whether a source may become part of a target.

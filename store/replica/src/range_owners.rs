@@ -78,17 +78,17 @@ impl RangeOwners {
 
     /// Whether a region older than the merge target, but not the source, holds the key: the target may
     /// have been split from it, and is created here when that is applied. Ids rise.
-    pub(crate) fn is_held_by_elder(
+    pub(crate) fn is_held_by_older_region(
         &self,
         key: &[u8],
         merge_target: GroupId,
         source: GroupId,
     ) -> bool {
         let holdings = self.lock();
-        let mut elders = holdings
+        let mut older = holdings
             .range(..merge_target)
             .filter(|(it, _)| **it != source);
-        elders.any(|(_, held)| held.contains(key))
+        older.any(|(_, held)| held.contains(key))
     }
 
     /// Nothing of the group is left.

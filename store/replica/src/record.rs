@@ -6,9 +6,7 @@ use tinykv_raft::{GroupId, LogIndex, PeerId};
 use crate::codec::{Decoder, Encoder, FormatError};
 use crate::effects::SnapshotHandle;
 use crate::merge::MergeTarget;
-use crate::region::{
-    Peer, Region, RegionEpoch, RegionState, decode_peer, decode_region, encode_peer, encode_region,
-};
+use crate::region::{Peer, Region, RegionEpoch, RegionState};
 
 const FORMAT_BIRTH: u8 = 3;
 const FORMAT_TOMBSTONE: u8 = 3;
@@ -56,9 +54,8 @@ impl BirthRecord {
     /// The payload's bytes.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_BIRTH);
-        encode_peer(self.peer, &mut to);
-        to.u64(self.epoch.conf_ver);
-        to.u64(self.epoch.version);
+        to.peer(self.peer);
+        to.epoch(self.epoch);
         to.bytes(&self.start);
         match &self.state {
             None if self.may_have_lived => to.u8(NO_STATE_ANY_MORE),
@@ -68,18 +65,15 @@ impl BirthRecord {
                 state.encode_into(&mut to);
             }
         }
-        encode_parent(self.parent, &mut to);
+        to.option(self.parent, encode_parent);
         to.finish()
     }
 
     /// The opposite of [`BirthRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<BirthRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_BIRTH, "birth record")?;
-        let peer = decode_peer(&mut from)?;
-        let epoch = RegionEpoch {
-            conf_ver: from.u64()?,
-            version: from.u64()?,
-        };
+        let peer = from.peer()?;
+        let epoch = from.epoch()?;
         let start = from.bytes()?;
         let (state, may_have_lived) = match from.u8()? {
             NO_STATE => (None, false),
@@ -87,7 +81,7 @@ impl BirthRecord {
             NO_STATE_ANY_MORE => (None, true),
             _ => return Err(from.error("neither with a state nor without")),
         };
-        let parent = decode_parent(&mut from)?;
+        let parent = from.option(decode_parent)?;
         from.end()?;
         Ok(BirthRecord {
             peer,
@@ -120,59 +114,38 @@ impl TombstoneRecord {
     /// The payload's bytes.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_TOMBSTONE);
-        encode_peer(self.peer, &mut to);
-        to.u8(u8::from(self.leftover.is_some()));
-        if let Some(region) = &self.leftover {
-            encode_region(region, &mut to);
-        }
-        encode_parent(self.parent, &mut to);
-        to.u8(u8::from(self.merged_into.is_some()));
-        if let Some(merge_target) = &self.merged_into {
-            merge_target.encode_into(&mut to);
-        }
+        to.peer(self.peer);
+        to.option(self.leftover.as_ref(), Encoder::region);
+        to.option(self.parent, encode_parent);
+        to.option(self.merged_into.as_ref(), |to, into| into.encode_into(to));
         to.finish()
     }
 
     /// The opposite of [`TombstoneRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<TombstoneRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_TOMBSTONE, "tombstone record")?;
-        let peer = decode_peer(&mut from)?;
-        let leftover = match from.flag()? {
-            true => Some(decode_region(&mut from)?),
-            false => None,
-        };
-        let parent = decode_parent(&mut from)?;
-        let merged_into = match from.flag()? {
-            true => Some(MergeTarget::decode_from(&mut from)?),
-            false => None,
+        let record = TombstoneRecord {
+            peer: from.peer()?,
+            leftover: from.option(Decoder::region)?,
+            parent: from.option(decode_parent)?,
+            merged_into: from.option(MergeTarget::decode_from)?,
         };
         from.end()?;
-        Ok(TombstoneRecord {
-            peer,
-            leftover,
-            parent,
-            merged_into,
-        })
+        Ok(record)
     }
 }
 
-fn encode_parent(parent: Option<SplitPoint>, to: &mut Encoder) {
-    to.u8(u8::from(parent.is_some()));
-    if let Some(parent) = parent {
-        to.u64(parent.group.0);
-        to.u64(parent.peer.0);
-        to.u64(parent.index.0);
-    }
+fn encode_parent(to: &mut Encoder, parent: SplitPoint) {
+    to.u64(parent.group.0);
+    to.u64(parent.peer.0);
+    to.u64(parent.index.0);
 }
 
-fn decode_parent(from: &mut Decoder<'_>) -> Result<Option<SplitPoint>, FormatError> {
-    Ok(match from.flag()? {
-        true => Some(SplitPoint {
-            group: GroupId(from.u64()?),
-            peer: PeerId(from.u64()?),
-            index: LogIndex(from.u64()?),
-        }),
-        false => None,
+fn decode_parent(from: &mut Decoder<'_>) -> Result<SplitPoint, FormatError> {
+    Ok(SplitPoint {
+        group: GroupId(from.u64()?),
+        peer: PeerId(from.u64()?),
+        index: LogIndex(from.u64()?),
     })
 }
 
@@ -182,7 +155,7 @@ fn decode_parent(from: &mut Decoder<'_>) -> Result<Option<SplitPoint>, FormatErr
 pub struct InstallRecord {
     /// Where the files are.
     pub handle: SnapshotHandle,
-    /// The region before, whose ranges are dropped as well; `None` for a newborn.
+    /// The region before, whose ranges are dropped as well; `None` for a new peer.
     pub before: Option<Region>,
     /// The region afterwards.
     pub after: RegionState,
@@ -202,37 +175,22 @@ impl InstallRecord {
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_INSTALLING);
         to.u64(self.handle.0);
-        to.u8(u8::from(self.before.is_some()));
-        if let Some(region) = &self.before {
-            encode_region(region, &mut to);
-        }
+        to.option(self.before.as_ref(), Encoder::region);
         self.after.encode_into(&mut to);
-        to.u32(u32::try_from(self.absorbed.len()).expect("they are few"));
-        for region in &self.absorbed {
-            encode_region(region, &mut to);
-        }
+        to.list(&self.absorbed, Encoder::region);
         to.finish()
     }
 
     /// The opposite of [`InstallRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<InstallRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_INSTALLING, "install record")?;
-        let handle = SnapshotHandle(from.u64()?);
-        let before = match from.flag()? {
-            true => Some(decode_region(&mut from)?),
-            false => None,
+        let record = InstallRecord {
+            handle: SnapshotHandle(from.u64()?),
+            before: from.option(Decoder::region)?,
+            after: RegionState::decode_from(&mut from)?,
+            absorbed: from.list(Decoder::region)?,
         };
-        let after = RegionState::decode_from(&mut from)?;
-        let mut absorbed = Vec::new();
-        for _ in 0..from.u32()? {
-            absorbed.push(decode_region(&mut from)?);
-        }
         from.end()?;
-        Ok(InstallRecord {
-            handle,
-            before,
-            after,
-            absorbed,
-        })
+        Ok(record)
     }
 }

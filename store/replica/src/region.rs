@@ -264,8 +264,8 @@ impl RegionState {
     }
 
     pub(crate) fn encode_into(&self, to: &mut Encoder) {
-        encode_region(&self.region, to);
-        to.u8(u8::from(self.open));
+        to.region(&self.region);
+        to.flag(self.open);
         to.bytes(&self.machine);
         self.merges.encode_into(to);
     }
@@ -279,15 +279,11 @@ impl RegionState {
     }
 
     pub(crate) fn decode_from(from: &mut Decoder<'_>) -> Result<RegionState, FormatError> {
-        let region = decode_region(from)?;
-        let open = from.flag()?;
-        let machine = from.bytes()?;
-        let merges = Merges::decode_from(from)?;
         Ok(RegionState {
-            region,
-            open,
-            machine,
-            merges,
+            region: from.region()?,
+            open: from.flag()?,
+            machine: from.bytes()?,
+            merges: Merges::decode_from(from)?,
         })
     }
 }
@@ -300,63 +296,3 @@ pub const FIRST_ENTRY: EntryId = EntryId {
 };
 
 const FORMAT_REGION_STATE: u8 = 2;
-
-pub(crate) fn encode_region(region: &Region, to: &mut Encoder) {
-    to.u64(region.id.0);
-    to.bytes(&region.start);
-    to.bytes(&region.end);
-    to.u64(region.epoch.conf_ver);
-    to.u64(region.epoch.version);
-    to.u32(u32::try_from(region.peers.len()).expect("peers are few"));
-    for peer in &region.peers {
-        encode_peer(*peer, to);
-    }
-}
-
-pub(crate) fn encode_peer(peer: Peer, to: &mut Encoder) {
-    to.u64(peer.id.0);
-    to.u64(peer.store.0);
-    to.u8(match peer.role {
-        PeerRole::Voter => 0,
-        PeerRole::Learner => 1,
-        PeerRole::IncomingVoter => 2,
-        PeerRole::DemotingVoter => 3,
-        PeerRole::LeavingVoter => 4,
-    });
-}
-
-pub(crate) fn decode_region(from: &mut Decoder<'_>) -> Result<Region, FormatError> {
-    let id = GroupId(from.u64()?);
-    let start = from.bytes()?;
-    let end = from.bytes()?;
-    let epoch = RegionEpoch {
-        conf_ver: from.u64()?,
-        version: from.u64()?,
-    };
-    let count = from.u32()?;
-    let mut peers = Vec::new();
-    for _ in 0..count {
-        peers.push(decode_peer(from)?);
-    }
-    Ok(Region {
-        id,
-        start,
-        end,
-        epoch,
-        peers,
-    })
-}
-
-pub(crate) fn decode_peer(from: &mut Decoder<'_>) -> Result<Peer, FormatError> {
-    let id = PeerId(from.u64()?);
-    let store = StoreId(from.u64()?);
-    let role = match from.u8()? {
-        0 => PeerRole::Voter,
-        1 => PeerRole::Learner,
-        2 => PeerRole::IncomingVoter,
-        3 => PeerRole::DemotingVoter,
-        4 => PeerRole::LeavingVoter,
-        _ => return Err(from.error("unknown peer role")),
-    };
-    Ok(Peer { id, store, role })
-}

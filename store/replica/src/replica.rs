@@ -1,7 +1,6 @@
 //! One group's peer on this store.
 
 mod absorbing;
-mod admission;
 mod applying;
 mod continuing;
 mod hibernation;
@@ -10,6 +9,7 @@ mod lifecycle;
 mod log;
 mod membership;
 mod merging;
+mod proposals;
 mod ready;
 mod receiving;
 mod requests;

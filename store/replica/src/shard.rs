@@ -105,8 +105,8 @@ impl<S: StateMachine> Shard<S> {
         self.now = now;
         for event in inbox.iter() {
             // Also for whoever is born in this run.
-            if let Event::SetWillingness(willingness) = event {
-                self.config.willingness = *willingness;
+            if let Event::SetLeaderPriority(leader_priority) = event {
+                self.config.leader_priority = *leader_priority;
             }
         }
         let config = self.config.clone();

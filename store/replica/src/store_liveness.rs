@@ -52,7 +52,7 @@ pub struct Heartbeat {
 
 /// What a shell has to do now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LivenessNews {
+pub struct LivenessChanges {
     /// To be sent.
     pub heartbeats: Vec<(StoreId, Heartbeat)>,
     /// To be posted to all shards first ([`crate::Event::StoreLost`]).
@@ -71,7 +71,7 @@ pub struct StoreLiveness {
     needs: BTreeMap<usize, BTreeSet<StoreId>>,
     stores: BTreeMap<StoreId, OtherStore>,
     polled_at: Option<Duration>,
-    news: LivenessNews,
+    news: LivenessChanges,
 }
 
 /// A store that some shard needs.
@@ -97,7 +97,7 @@ impl StoreLiveness {
             needs: BTreeMap::new(),
             stores: BTreeMap::new(),
             polled_at: None,
-            news: LivenessNews::default(),
+            news: LivenessChanges::default(),
         }
     }
 
@@ -161,7 +161,7 @@ impl StoreLiveness {
     }
 
     /// Everything that is to be done now. To be called every 100 ms at least.
-    pub fn poll(&mut self, now: Duration) -> LivenessNews {
+    pub fn poll(&mut self, now: Duration) -> LivenessChanges {
         let since = self
             .polled_at
             .map_or(Duration::ZERO, |at| now.saturating_sub(at));

@@ -13,9 +13,10 @@ use tinykv_node::memory::{Memory, Room, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::checks::RegionError;
-use crate::command::Operation;
 use crate::command::transaction::Change;
+use crate::command::{Operation, Percolator};
 use crate::limits::COMMAND_BYTES_MAX;
+use crate::platform::PlatformFuture;
 
 /// What a command costs beside its bytes.
 const COMMAND_OVERHEAD: usize = 512;
@@ -81,24 +82,30 @@ impl Admission {
     }
 
     /// Waits, but not past `patience`, until a command of so many bytes may be proposed.
-    pub async fn admit(&self, bytes: usize, patience: Duration) -> Result<Permit, RegionError> {
+    pub async fn admit<'a>(
+        &self,
+        bytes: usize,
+        patience: Duration,
+        sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
+    ) -> Result<Permit, RegionError> {
         debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
+        let units = (bytes + COMMAND_OVERHEAD).div_ceil(UNIT);
+        let units = u32::try_from(units).expect("commands are limited");
         let admitted = async {
             while self.lsm.pressure().fraction >= 1.0 {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                sleep(LOOK_INTERVAL).await;
             }
-            let units = (bytes + COMMAND_OVERHEAD).div_ceil(UNIT);
-            let units = u32::try_from(units).expect("commands are limited");
             let permit = Arc::clone(&self.budget).acquire_many_owned(units).await;
             permit.expect("the budget is never closed")
         };
         let room = self.room(Some(bytes), patience).await?;
-        match tokio::time::timeout(patience.min(WAIT_MAX), admitted).await {
-            Ok(permit) => Ok(Permit {
+        tokio::select! {
+            biased;
+            permit = admitted => Ok(Permit {
                 _budget: permit,
                 _room: room,
             }),
-            Err(_) => Err(RegionError::Busy {
+            () = sleep(patience.min(WAIT_MAX)) => Err(RegionError::Busy {
                 reason: shortage(self.lsm.pressure()),
                 wait: COME_BACK,
             }),
@@ -117,6 +124,9 @@ pub fn frees_space(operation: &Operation) -> bool {
         | Operation::PutIf { .. }
         | Operation::Expire { .. } => false,
         Operation::AdvanceTime
+        | Operation::RaiseSafePoint(_)
+        | Operation::DropBodies(_)
+        | Operation::Destroy { .. }
         | Operation::Delete { .. }
         | Operation::BatchDelete { .. }
         | Operation::Remove { .. }
@@ -124,6 +134,11 @@ pub fn frees_space(operation: &Operation) -> bool {
         Operation::Transaction(transaction) => {
             let mut steps = transaction.steps.iter();
             steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
+        }
+        // Commands that end a transaction go on: readers wait for its locks.
+        Operation::Locking(command) => !command.acquires(),
+        Operation::Percolator(command) => {
+            !matches!(command, Percolator::Prewrite(_) | Percolator::LockKeys(_))
         }
     }
 }
@@ -143,6 +158,10 @@ mod tests {
 
     use super::*;
 
+    fn sleep(time: Duration) -> PlatformFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(time))
+    }
+
     #[tokio::test]
     async fn the_budget_is_given_back_and_nobody_waits_past_patience() {
         let dir = tempfile::tempdir().expect("temp dir");
@@ -153,12 +172,17 @@ mod tests {
         let patience = Duration::from_secs(10);
         let mut permits = Vec::new();
         for _ in 0..shares.commands as usize / (large + COMMAND_OVERHEAD) {
-            permits.push(admission.admit(large, patience).await.expect("room"));
+            permits.push(admission.admit(large, patience, sleep).await.expect("room"));
         }
-        let refused = admission.admit(large, Duration::from_millis(5)).await;
+        let refused = admission
+            .admit(large, Duration::from_millis(5), sleep)
+            .await;
         let refused = refused.expect_err("no room");
         assert!(matches!(refused, RegionError::Busy { .. }), "{refused:?}");
         permits.pop();
-        admission.admit(large, patience).await.expect("room again");
+        admission
+            .admit(large, patience, sleep)
+            .await
+            .expect("room again");
     }
 }

@@ -43,7 +43,7 @@ pub struct Settings {
     /// Address to listen on for the Redis protocol, usually port 6380 [default: none]
     ///
     /// redis-cli and telnet can then read and write all keys of the cluster through this store.
-    /// There are no passwords: every program that reaches the port can write.
+    /// Without certificates, every program that reaches the port can write.
     #[arg(long, value_name = "IP:PORT")]
     pub resp_addr: Option<SocketAddr>,
 
@@ -51,8 +51,8 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
     pub resp_flush: Switch,
 
-    /// How EXEC of the Redis protocol treats keys in several regions: `whole` refuses them, so that
-    /// transactions stay atomic; `by-region` makes the transaction atomic in each region only
+    /// How EXEC of the Redis protocol treats keys in several regions: `whole` locks them and
+    /// changes them as one; `by-region` makes the transaction atomic in each region only
     #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = Multi::Whole)]
     pub resp_multi: Multi,
 

@@ -24,12 +24,13 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tinykv_engine::EngineOptions;
 use tinykv_lsm::{CompactionFilter, Lsm, LsmError, Snapshot};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Command as Envelope, RegionEpoch, RegionState};
 
 use crate::command::{Command, Operation};
-use crate::machine::RegionTime;
+use crate::machine::{MachineState, is_garbage};
 use crate::reporting::Reporting;
 use crate::space;
 use crate::value::{PlacementTime, StoredValue};
@@ -37,19 +38,19 @@ use crate::value::{PlacementTime, StoredValue};
 /// How often cutoffs are read anew.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How often leaders move the time of regions in which something may expire.
-const NUDGE_INTERVAL: Duration = Duration::from_secs(3600);
+const ADVANCE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often every table is compacted once more.
 const REVISIT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How long moving a region's time may take.
-const NUDGE_TIME_MAX: Duration = Duration::from_secs(10);
+const ADVANCE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Up to when values may have expired to leave, range by range. Where ranges overlap, some of what
-/// could leave stays.
+/// Up to when values may have expired to leave, and up to where the history of transactional keys, range by
+/// range. Where ranges overlap, some of what could leave stays.
 #[derive(Debug, Default)]
 struct Cutoffs {
-    /// By first key: the end, and the time.
-    ranges: BTreeMap<Bytes, (Bytes, PlacementTime)>,
-    /// The regions they are of.
+    /// By first key: the end, and the state of the region.
+    ranges: BTreeMap<Bytes, (Bytes, MachineState)>,
+    /// The regions in which something may expire.
     regions: Vec<GroupId>,
 }
 
@@ -66,22 +67,24 @@ impl Cutoffs {
             let Ok(state) = RegionState::decode(&iter.value()) else {
                 continue;
             };
-            let time = match RegionTime::decode(&state.machine) {
-                Ok(RegionTime(time)) if time > PlacementTime(0) => time,
+            let machine = match MachineState::decode(&state.machine) {
+                Ok(machine) if machine != MachineState::default() => machine,
                 _ => continue,
             };
-            cutoffs.regions.push(group);
+            if machine.time > PlacementTime(0) {
+                cutoffs.regions.push(group);
+            }
             for range in space::ranges(&state.region) {
-                cutoffs.ranges.insert(range.start, (range.end, time));
+                cutoffs.ranges.insert(range.start, (range.end, machine));
             }
         }
         Ok(cutoffs)
     }
 
-    fn of(&self, key: &[u8]) -> Option<PlacementTime> {
+    fn of(&self, key: &[u8]) -> Option<MachineState> {
         let upto = (Bound::Unbounded, Bound::Included(key));
-        let (_, (end, time)) = self.ranges.range::<[u8], _>(upto).next_back()?;
-        (key < end.as_ref()).then_some(*time)
+        let (_, (end, machine)) = self.ranges.range::<[u8], _>(upto).next_back()?;
+        (key < end.as_ref()).then_some(*machine)
     }
 }
 
@@ -97,7 +100,10 @@ impl Expiry {
     /// # Errors
     /// I/O and damage of the tables; the cutoffs stay as they were.
     pub fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
-        let cutoffs = Cutoffs::gather(&lsm.flushed_snapshot())?;
+        let cutoffs = Cutoffs::gather(&match planted(Mutant::CollectedBeforeFlushed) {
+            false => lsm.flushed_snapshot(),
+            true => lsm.snapshot(),
+        })?;
         *self.cutoffs.write() = Arc::new(cutoffs);
         Ok(())
     }
@@ -110,11 +116,15 @@ impl Expiry {
 
 impl CompactionFilter for Expiry {
     fn drops(&self, key: &[u8], value: &[u8]) -> bool {
-        let Some(expires_at) = StoredValue::expiry_of(value).filter(|_| space::is_raw(key)) else {
+        if !space::is_raw(key) {
+            let cutoff = || self.cutoffs.read().of(key);
+            return is_garbage(key, value, || cutoff().map(|it| it.safe_point));
+        }
+        let Some(expires_at) = StoredValue::expiry_of(value) else {
             return false;
         };
         let cutoff = self.cutoffs.read().of(key);
-        cutoff.is_some_and(|cutoff| expires_at <= cutoff)
+        cutoff.is_some_and(|cutoff| expires_at <= cutoff.time)
     }
 }
 
@@ -127,50 +137,53 @@ pub fn engine_options(expiry: &Arc<Expiry>) -> EngineOptions {
 
 /// Keeps the cutoffs up to date until it is told to stop.
 pub async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
-    let node = &reporting.node;
-    let (mut nudged, mut revisited) = (node.now(), node.now());
+    let platform = reporting.platform.as_ref();
+    let (mut advanced, mut revisited) = (platform.now(), platform.now());
     while !reporting.stop.is_requested() {
-        let (filter, lsm) = (Arc::clone(&expiry), node.lsm().clone());
-        match node.pool().run(move || filter.refresh(&lsm)).await {
+        let (filter, lsm) = (Arc::clone(&expiry), platform.lsm().clone());
+        match platform.on_pool(move || filter.refresh(&lsm)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!("expired values stay for now: {error}"),
             Err(_closed) => return,
         }
-        let (now, regions) = (node.now(), expiry.regions());
-        if now >= nudged + NUDGE_INTERVAL {
-            nudged = now;
+        let (now, regions) = (platform.now(), expiry.regions());
+        if now >= advanced + ADVANCE_INTERVAL {
+            advanced = now;
             for group in &regions {
                 move_time(&reporting, *group).await;
             }
         }
         if now >= revisited + REVISIT_INTERVAL && !regions.is_empty() {
             revisited = now;
-            node.lsm().revisit();
+            platform.lsm().revisit();
         }
         tokio::select! {
-            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
+            biased;
             () = reporting.stop.requested() => return,
+            () = platform.sleep(REFRESH_INTERVAL) => {}
         }
     }
 }
 
 /// Moves the time of a region that is led here; another try comes an hour later.
 async fn move_time(reporting: &Reporting, group: GroupId) {
-    let node = &reporting.node;
-    let led = node.directory().group(group).and_then(|entry| {
+    let platform = reporting.platform.as_ref();
+    let led = platform.directory().group(group).and_then(|entry| {
         let view = entry.view();
         let state = view.state.as_ref().filter(|_| view.leads)?;
         Some(state.region.epoch)
     });
-    let now = reporting.clock.at(node.now());
+    let now = reporting.clock.at(platform.now());
     if let Some(epoch) = led.filter(|_| now > PlacementTime(0)) {
+        let deadline = platform.now() + ADVANCE_TIME_MAX;
         let target = Target {
             group,
             peer: None,
             term: None,
-            deadline: node.now() + NUDGE_TIME_MAX,
+            deadline,
+            answer_by: deadline,
         };
-        let outcome = node.propose(target, advance_time(epoch, now)).await;
+        let outcome = platform.propose(target, advance_time(epoch, now)).await;
         tracing::debug!(%group, ?outcome, "moved the time by which values expire");
     }
 }

@@ -1,4 +1,4 @@
-//! The store of TinyKV: keeps replicas of regions, answers TiKV's raw calls and its own, does what
+//! The store of TinyKV: keeps replicas of regions, answers TiKV's calls and its own, does what
 //! the placement driver orders.
 //!
 //! # From the core outwards
@@ -7,14 +7,17 @@
 //!   and bounds are encoded and compared by `tinykv-keys` alone.
 //! * [`machine`]: what commands do. Pure; runs under the driver of `tinykv-replica`.
 //! * [`limits`], [`checks`], [`outcome`]: what is refused, and what an asker is told then. Pure.
-//! * [`raw`]: requests become commands, snapshots become answers.
+//! * [`raw`]: requests become commands, snapshots become answers. [`versions`]: the same answers for
+//!   transactions, which `tinykv-transaction` decides about.
 //! * [`admission`], [`service`]: the calls of clients. Messages of the wire stop here.
+//! * `raw_locks`: transactions on raw keys of several regions.
 //! * `own_regions`: what the server for Redis's clients, `tinykv-redis`, is told by its own store.
 //! * [`check`]: whether all replicas of a region hold the same.
 //! * [`expiry`]: expired values leave the disk.
 //! * [`splitting`], [`load_split`]: regions led here are cut, when asked to, when they are large, or
 //!   when they are busy.
 //! * [`bootstrap`], [`placement`], [`reporting`]: the link to the placement driver, both ways.
+//! * [`platform`]: what service, reporting and splitting run on, in a process or in the simulator.
 //! * [`offline`]: reading the data directory of a store that does not run.
 //! * [`config`] and [`main()`]: a process of it.
 //!
@@ -30,10 +33,6 @@
 //!   undetermined, and nothing is proposed after the asker's deadline.
 //! * Limits: bytes of commands under way ([`tinykv_node::memory::Shares`]), of keys, values,
 //!   commands and answers ([`limits`]); above, requests wait shortly and are then refused.
-//!
-//! # Not here yet
-//!
-//! Transactions over several regions: commands and values have room for them.
 
 pub use tinykv_command::{self as command, value};
 
@@ -45,9 +44,17 @@ pub mod machine;
 pub mod admission;
 pub mod checks;
 pub mod clock;
+pub mod collect;
+pub mod commits;
+pub mod deadlocks;
+pub mod lock_waits;
+pub mod long_reads;
 pub mod outcome;
 pub mod raw;
+mod raw_locks;
 pub mod service;
+pub mod timestamps;
+pub mod versions;
 
 mod own_regions;
 
@@ -56,10 +63,12 @@ pub mod splitting;
 
 pub mod bootstrap;
 pub mod placement;
+pub mod platform;
 pub mod reporting;
 
 pub mod check;
 pub mod expiry;
+pub mod probe;
 
 pub mod offline;
 

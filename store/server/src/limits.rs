@@ -3,10 +3,12 @@
 //! Every check here happens before anything is proposed or read, so a refusal always means
 //! "definitely not applied".
 
+use bytes::Bytes;
 pub use tinykv_command::limits::{
     ANSWER_BYTES_MAX, COMMAND_BYTES_MAX, TRANSACTION_STEPS_MAX, TTL_MS_MAX,
 };
 use tinykv_keys::LimitError;
+use tinykv_transaction::Timestamp;
 
 /// Longest bound of a range in bytes. Bounds of regions may be encodings, and so longer than keys.
 pub const BOUND_BYTES_MAX: usize = 128 << 10;
@@ -16,6 +18,9 @@ pub const SCAN_KEYS_MAX: usize = 10_240;
 
 /// Most keys one counted removal takes: their values are read when it is applied.
 pub const REMOVE_KEYS_MAX: usize = 1024;
+
+/// Most keys that a transaction locks in one request: each of them is looked up when it is applied.
+pub const LOCKS_MAX: usize = 16_384;
 
 /// Most ranges one request names: each costs a seek in every table.
 pub const RANGES_MAX: usize = 4096;
@@ -90,6 +95,24 @@ pub enum Refused {
     /// The keyspace prefix that a V2 key must have is missing.
     #[error("a key of API version 2 starts with `r` and three bytes of keyspace id")]
     KeyspacePrefix,
+    /// The same for the keys of transactions.
+    #[error("a transaction's key of API version 2 starts with `x` and three bytes of keyspace id")]
+    TransactionPrefix,
+    /// See [`LOCKS_MAX`].
+    #[error("the request locks {0} keys, {LOCKS_MAX} are allowed; send it in parts")]
+    TooManyLocks(usize),
+    /// A part of TiKV's protocol for transactions.
+    #[error("TinyKV does not serve {0}")]
+    NotServed(&'static str),
+    /// See [`crate::raw::read::Unanswered::BelowSafePoint`].
+    #[error("the version is older than the garbage collection safe point")]
+    BelowSafePoint,
+    /// No leader of its region answered in time.
+    #[error("the range is gone only up to {0:?}: the next region does not answer; try again")]
+    NotDestroyed(Bytes),
+    /// Placement has not given it out.
+    #[error("timestamp {0} is from the future")]
+    FromTheFuture(Timestamp),
     /// API versions other than V1 and V2.
     #[error("API version {0} is not supported; raw calls know V1 and V2")]
     ApiVersion(i32),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tinykv_client::{Options, RawClient};
+use tinykv_client::{LeaderCalls, Options, RawClient};
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
 use tinykv_node::descriptors;
@@ -22,9 +22,11 @@ use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::NodeOptions;
 use tinykv_node::pages::{self, Health};
 use tinykv_node::process::{self, Stop};
+use tinykv_node::security::Guard;
 use tinykv_node::server::{self, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
+use tinykv_node::transport::Resolver;
 use tinykv_proto::metapb;
 use tinykv_redis::{RespServer, ServerParts};
 use tinykv_replica::{ShardConfig, StoreId};
@@ -40,11 +42,12 @@ use crate::expiry::{self, Expiry};
 use crate::load_split;
 use crate::machine::RawMachine;
 use crate::own_regions::OwnRegions;
-use crate::placement::{Placement, Stores};
-use crate::reporting::{self, Flows, News, Reporting, Told};
+use crate::placement::{Placement, Stores, call_failure};
+use crate::platform::NodePlatform;
+use crate::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
 use crate::service::{self, Calls};
 use crate::splitting::Splitter;
-use crate::splitting::sizes::{self, Sizes};
+use crate::splitting::sizes::Sizes;
 
 /// How long requests that are being answered may take when the store ends.
 const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
@@ -63,6 +66,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 /// What keeps the store from working, in one sentence.
 pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     settings.validate()?;
+    let credentials = settings.common.security.credentials()?;
     let shares = descriptors::shares();
     let shares = match settings.resp_addr {
         Some(_) => shares,
@@ -76,7 +80,11 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     };
     let env = OsEnv::shared();
     let mut dir = DataDir::open(Arc::clone(&env), &settings.data_dir, Role::Store)?;
-    let placement = Arc::new(Placement::new(&settings.placement, dir.identity()));
+    let placement = Arc::new(Placement::new(
+        &settings.placement,
+        dir.identity(),
+        credentials,
+    ));
     let is_new = dir.identity().is_none();
     if is_new && !join::establish(&mut dir, &placement, &stop).await? {
         return Ok(());
@@ -88,12 +96,28 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         placement.identify(identity, dir.record().starts());
         join::come_back(&placement, &card, &settings.data_dir).await?;
     }
+    let addresses = std::iter::once(settings.addr).chain(settings.resp_addr);
+    let guard = Guard::open(
+        &settings.common.security,
+        placement.credentials(),
+        (&env, dir.path()),
+        addresses,
+    )?;
+    if !placement
+        .first_policy(&guard, &stop)
+        .await
+        .map_err(call_failure)?
+    {
+        return Ok(());
+    }
+    let follow_policy = Arc::clone(&placement).follow_policy(Arc::clone(&guard), stop.clone());
     let listeners = Listeners {
-        grpc: listener,
-        resp,
+        grpc: listener.guarded(Arc::clone(&guard)),
+        resp: resp.map(|listener| listener.guarded(guard)),
         memory,
     };
     let store = Store::start(settings, listeners, env, dir, placement, &stop)?;
+    store.reporters.spawn("policy", follow_policy);
     let outcome = match store.join(&card, &stop).await {
         Ok(()) => {
             stop.requested().await;
@@ -152,7 +176,7 @@ impl Store {
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
-        let news = Arc::new(News::default());
+        let changed_regions = Arc::new(ChangedRegions::default());
         let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
         let stores = Arc::new(stores);
         let told = Arc::new(Told::new(dir.record()));
@@ -163,43 +187,39 @@ impl Store {
             shard: shard_config(&settings, StoreId(identity.member_id)),
             factory: Arc::new(|_| RawMachine),
             resolver: stores.clone(),
-            hooks: Arc::<News>::clone(&news),
+            hooks: Arc::<ChangedRegions>::clone(&changed_regions),
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
-        let clock = Arc::new(PlacementClock::default());
         let reporters = Tasks::new(Handle::current(), fatal.clone());
         let servers = Tasks::new(Handle::current(), fatal.clone());
-        let splitter = Splitter::new(node.handle(), Arc::clone(&placement), Arc::clone(&news));
-        let splitter = Arc::new(splitter);
-        let reporting = Reporting {
+        let leaders = Arc::new(LeaderCalls::new(
+            &members(&settings),
+            placement.credentials(),
+        ));
+        let platform = NodePlatform {
             node: node.handle(),
             env: Arc::clone(&env),
-            data_dir: settings.data_dir.clone(),
             placement: Arc::clone(&placement),
-            clock: Arc::clone(&clock),
-            news,
-            told: Arc::clone(&told),
-            splitter: Arc::clone(&splitter),
-            sizes: Arc::new(Sizes::default()),
-            flows: Arc::new(Flows::default()),
+            leaders: Arc::clone(&leaders),
             tasks: reporters.clone(),
-            stop: stop.clone(),
-            fatal: fatal.clone(),
         };
+        let heard = (changed_regions, Arc::clone(&told));
+        let ends = (stop.clone(), fatal.clone());
+        let reporting = reporting(platform, &settings, heard, ends);
         let listening_on = listeners.grpc.address();
         let serving = Stop::new();
         let memory = Memory::new(&shares);
         memory.watch(&reporters, stop.clone());
-        let calls = Calls::new(
-            node.handle(),
-            clock,
-            servers.clone(),
-            serving.clone(),
-            splitter,
-            Arc::clone(&told),
-            (&shares, memory.clone()),
-        );
+        let platform = NodePlatform {
+            node: node.handle(),
+            env: Arc::clone(&env),
+            placement: Arc::clone(&placement),
+            leaders: Arc::clone(&leaders),
+            tasks: servers.clone(),
+        };
+        let memories = (&shares, memory.clone());
+        let calls = Calls::new(Arc::new(platform), &reporting, serving.clone(), memories);
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let services = calls
@@ -251,7 +271,7 @@ impl Store {
     /// Reports for duty and, if nobody did before, founds the cluster; then reports on and on.
     async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
         let node = self.node.handle();
-        let joined = join::report_for_duty(
+        let founded = join::found(
             &self.placement,
             card,
             &node,
@@ -259,25 +279,19 @@ impl Store {
             &self.settings.data_dir,
             stop,
         );
-        if !joined.await? {
+        let reporting = &self.reporting;
+        if !founded.await? || !reporting.register(card).await? {
             return Ok(());
         }
-        self.reporting.told.record().on_let_in().await;
+        reporting.told.record().on_let_in().await;
         if self.was_damaged {
-            join::tell_new_peers(&self.placement, &node, stop).await?;
+            reporting.tell_new_peers().await?;
         }
-        let reporting = self.reporting.clone();
-        self.reporters
-            .spawn_lasting("orphans", reporting::orphans::run(reporting));
         let split_size = self.settings.region_split_size.0;
         let thresholds = self.settings.load_thresholds();
-        let heartbeats = reporting::store::run(self.reporting.clone(), split_size, thresholds);
-        self.reporters.spawn_lasting("heartbeats", heartbeats);
-        let reporting = self.reporting.clone();
-        self.reporters
-            .spawn_lasting("regions", reporting::regions::run(reporting));
-        self.reporters
-            .spawn_lasting("sizes", sizes::run(self.reporting.clone(), split_size));
+        for (name, task) in reporting.tasks(split_size, thresholds) {
+            self.reporters.spawn_lasting(name, task);
+        }
         let figures = self.load_splits.clone();
         let looks = load_split::run(self.reporting.clone(), thresholds, figures);
         self.reporters.spawn_lasting("load", looks);
@@ -298,6 +312,36 @@ impl Store {
         self.serving.request();
         self.servers.join(LAST_ANSWERS_TIME_MAX).await;
         tracing::info!("stopped");
+    }
+}
+
+/// What a process reports with that has reported nothing yet.
+fn reporting(
+    platform: NodePlatform,
+    settings: &Settings,
+    (changed_regions, told): (Arc<ChangedRegions>, Arc<Told>),
+    (stop, fatal): (Stop, Fatal),
+) -> Reporting {
+    let store = StoreId(platform.node.identity().member_id);
+    let platform = Arc::new(platform);
+    let intervals = Intervals::default();
+    let time_max = intervals.order_time_max;
+    let splitter = Splitter::new(platform.clone(), Arc::clone(&changed_regions), time_max);
+    Reporting {
+        platform,
+        store,
+        data_dir: settings.data_dir.clone(),
+        intervals,
+        clock: Arc::new(PlacementClock::default()),
+        changed_regions,
+        told,
+        splitter: Arc::new(splitter),
+        sizes: Arc::new(Sizes::default()),
+        flows: Arc::new(Flows::default()),
+        lock_waits: Arc::default(),
+        long_reads: Arc::default(),
+        stop,
+        fatal,
     }
 }
 
@@ -323,8 +367,14 @@ fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
 
 fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
     let mut shard = ShardConfig::new(store, 0);
+    shard.defers_commit_notices = true;
     shard.hibernate_after_ticks = settings.hibernate_after_ticks(shard.tick);
     shard
+}
+
+/// The members of placement, by their addresses.
+fn members(settings: &Settings) -> Vec<String> {
+    settings.placement.iter().map(ToString::to_string).collect()
 }
 
 /// A client that finds the cluster by itself, through placement or, where that is possible, without
@@ -335,8 +385,6 @@ fn own_client(
     (node, routes): (NodeHandle<RawMachine>, Routes),
     stores: Arc<Stores>,
 ) -> RawClient {
-    let placement = settings.placement.iter().map(ToString::to_string);
-    let placement: Vec<String> = placement.collect();
     let own_address = settings.advertised(listening_on);
     let known = OwnRegions {
         node,
@@ -344,7 +392,13 @@ fn own_client(
         own_address,
         routes,
     };
-    RawClient::beside(Arc::new(known), &placement, Options::default())
+    let credentials = known.stores.credentials();
+    RawClient::beside_with(
+        Arc::new(known),
+        &members(settings),
+        Options::default(),
+        credentials,
+    )
 }
 
 /// What the server for Redis's clients gets.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use tinykv_keys::engine::{self, EngineRange, Kind, RegionMeta};
-use tinykv_keys::{Asker, Bounds};
+use tinykv_keys::{Asker, Bounds, memcomparable};
 use tinykv_raft::GroupId;
 use tinykv_replica::{KeyRange, Region};
 
@@ -119,6 +119,39 @@ pub fn bounds(region: &Region) -> Bounds<'_> {
     Bounds::new(&region.start, &region.end)
 }
 
+/// The engine ranges of everything about the transactional keys of a range, as far as they lie in a region. Empty
+/// bounds are none.
+pub fn transactional(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRange> {
+    const KINDS: [Kind; 5] = [Kind::Body, Kind::Gone, Kind::Lock, Kind::Newest, Kind::Past];
+    if !upper.is_empty() && lower >= upper {
+        return Vec::new();
+    }
+    let stored = |bound: &[u8]| match bound {
+        [] => Vec::new(),
+        bound => memcomparable::encode(bound),
+    };
+    let (lower, upper) = (stored(lower), stored(upper));
+    let within = |kind: Kind| {
+        let window = engine::region_range(kind, &bounds(region))?;
+        let wanted = engine::region_range(kind, &Bounds::new(&lower, &upper))?;
+        let range = KeyRange {
+            start: Bytes::from(wanted.start.max(window.start)),
+            end: Bytes::from(wanted.end.min(window.end)),
+        };
+        (range.start < range.end).then_some(range)
+    };
+    KINDS.into_iter().filter_map(within).collect()
+}
+
+/// Where the transactional keys up to `upper` go on behind a region; empty: nowhere.
+pub fn behind(region: &Region, upper: &[u8]) -> Bytes {
+    let locks = engine::region_range(Kind::Lock, &bounds(region)).map(|range| range.end);
+    match locks.filter(|end| *end != Kind::Lock.range().end) {
+        Some(end) if upper.is_empty() || &end[1..] < upper => Bytes::from(end).slice(1..),
+        _ => Bytes::new(),
+    }
+}
+
 /// All engine ranges that hold data of a region.
 pub fn ranges(region: &Region) -> Vec<KeyRange> {
     let ranges = engine::region_ranges(&bounds(region));
@@ -141,6 +174,16 @@ pub fn encloses(region: &Region, start: &[u8], end: &[u8]) -> bool {
     };
     engine::region_range(kind, &bounds(region))
         .is_some_and(|range| range.start.as_slice() <= start && end <= range.end.as_slice())
+}
+
+/// Where the locks of a range of raw data stand; `None` for data that has none.
+pub fn raw_locks(data: &KeyRange) -> Option<KeyRange> {
+    let bound =
+        |bound: &[u8]| (Kind::of(bound) == Some(Kind::Raw)).then(|| engine::raw_lock(&bound[1..]));
+    Some(key_range(EngineRange {
+        start: bound(&data.start)?,
+        end: bound(&data.end).unwrap_or(Kind::RawLock.range().end),
+    }))
 }
 
 /// An engine key of raw data as its user knows it; any other as it is.
@@ -229,6 +272,31 @@ mod tests {
         assert!(!contains(&middle, b"rd"));
         assert!(!contains(&middle, b"mb"));
         assert!(!contains(&middle, b""));
+    }
+
+    #[test]
+    fn transactional_ranges_are_clamped_and_go_on_behind_the_region() {
+        let encoded = |key: &[u8]| Bytes::from(memcomparable::encode(key));
+        let region = Region {
+            start: encoded(b"b"),
+            end: encoded(b"d"),
+            ..region(b"", b"")
+        };
+        let locks = |lower: &[u8], upper: &[u8]| {
+            let mut ranges = transactional(&region, lower, upper).into_iter();
+            let of_locks = ranges.find(|range| Kind::of(&range.start) == Some(Kind::Lock));
+            of_locks.map(|range| (range.start, range.end))
+        };
+        let range = |start: &'static str, end: &'static str| Some((start.into(), end.into()));
+        assert_eq!(locks(b"", b""), range("lb", "ld"));
+        assert_eq!(locks(b"a", b"c"), range("lb", "lc"));
+        assert_eq!(locks(b"c", b"x"), range("lc", "ld"));
+        assert_eq!(locks(b"d", b""), None);
+        assert_eq!(locks(b"c", b"b"), None);
+        assert_eq!(transactional(&region, b"", b"").len(), 5);
+        let goes_on = |upper: &[u8]| behind(&region, upper);
+        assert_eq!([goes_on(b""), goes_on(b"e"), goes_on(b"d")], ["d", "d", ""]);
+        assert_eq!(behind(&Region::default(), b""), "");
     }
 
     #[test]

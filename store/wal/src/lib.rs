@@ -99,4 +99,4 @@ pub use reader::{Extent, WalReader};
 pub use record::{Batch, Record};
 pub use recovered::{Damage, Recovered, RecoveredGroup};
 pub use segment::SpareFile;
-pub use writer::{Upkeep, Wal, WalStatus};
+pub use writer::{Maintenance, Wal, WalStatus};

@@ -1,4 +1,4 @@
-//! Upkeep of the log: dead segments become spare files, what keeps an old segment alive is copied
+//! Maintenance of the log: dead segments become spare files, what keeps an old segment alive is copied
 //! forward, space is reserved ahead, and an idle log says what it knows to be durable.
 //!
 //! Order is everything here (invariant 9). What a segment held is dead because of records that
@@ -14,7 +14,7 @@ use crate::parts::{Part, encode_entries};
 use crate::reader::read_record;
 use crate::stored::Stored;
 use crate::writer::Purpose;
-use crate::{ReadError, SpareFile, Upkeep, Wal, WalError};
+use crate::{Maintenance, ReadError, SpareFile, Wal, WalError};
 
 /// Segments emptied by copying in one call, so that a call stays short.
 const COPIED_PER_CALL: u32 = 2;
@@ -30,22 +30,22 @@ impl Wal {
     /// Recycles segments, copies forward what keeps old ones alive, reserves space ahead and,
     /// when nothing was appended since the last call, syncs and leaves a watermark. To be called
     /// after truncations, and every 100 ms or so.
-    pub fn maintain(&mut self) -> Result<Upkeep, WalError> {
+    pub fn maintain(&mut self) -> Result<Maintenance, WalError> {
         self.usable()?;
-        let mut upkeep = Upkeep::default();
+        let mut maintenance = Maintenance::default();
         if !self.busy {
             let left = self.leave_watermark();
-            tolerate(left, &mut upkeep)?;
+            tolerate(left, &mut maintenance)?;
         }
         self.busy = false;
         self.free_retired();
-        let retired = self.retire(&mut upkeep);
-        tolerate(retired, &mut upkeep)?;
+        let retired = self.retire(&mut maintenance);
+        tolerate(retired, &mut maintenance)?;
         if self.wants_spare() {
             let prepared = self.prepare_spare();
-            tolerate(prepared, &mut upkeep)?;
+            tolerate(prepared, &mut maintenance)?;
         }
-        Ok(upkeep)
+        Ok(maintenance)
     }
 
     fn wants_spare(&self) -> bool {
@@ -80,13 +80,13 @@ impl Wal {
     fn leave_watermark(&mut self) -> Result<(), WalError> {
         self.sync()?;
         if self.covered < self.last_record {
-            self.write_parts(&[], Purpose::Upkeep)?;
+            self.write_parts(&[], Purpose::Maintenance)?;
             self.sync()?;
         }
         Ok(())
     }
 
-    fn retire(&mut self, upkeep: &mut Upkeep) -> Result<(), WalError> {
+    fn retire(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
         let numbers: Vec<u32> = self.index.lock().segments.keys().copied().collect();
         let mut oldest = self.oldest;
         let mut copied = 0;
@@ -99,19 +99,22 @@ impl Wal {
                 if !crowded {
                     break;
                 }
-                if alive.entry_bytes > self.copied_bytes_max(number, numbers.len()) {
-                    upkeep.pinned = alive.pins;
-                    break;
+                if alive.entry_bytes > self.segment_len(number) / COPY_PART {
+                    // Also when they are copied: the copies may take as many segments again.
+                    maintenance.pinned.clone_from(&alive.pins);
+                    if !self.is_copying_urgent(number, numbers.len()) {
+                        break;
+                    }
                 }
                 if copied == COPIED_PER_CALL {
                     break;
                 }
                 // A copy counts as durable, so what it is taken from must be.
                 let synced = self.sync();
-                let copy = synced.and_then(|_| self.copy_forward(number, &alive, upkeep));
-                if copy.is_err() || !upkeep.unreadable.is_empty() {
+                let copy = synced.and_then(|_| self.copy_forward(number, &alive, maintenance));
+                if copy.is_err() || !maintenance.unreadable.is_empty() {
                     // What is dead already is let go all the same.
-                    tolerate(copy, upkeep)?;
+                    tolerate(copy, maintenance)?;
                     break;
                 }
                 copied += 1;
@@ -121,7 +124,7 @@ impl Wal {
         if oldest > self.oldest {
             self.sync()?;
             let before = std::mem::replace(&mut self.oldest, oldest);
-            if let Err(error) = self.declare_dead(upkeep) {
+            if let Err(error) = self.declare_dead(maintenance) {
                 self.oldest = before;
                 return Err(error);
             }
@@ -129,31 +132,30 @@ impl Wal {
         Ok(())
     }
 
-    /// Bytes of living entries up to which a segment is copied forward.
+    /// Whether a segment is copied forward however much of it lives.
     ///
     /// A group that cannot commit cannot be cut either. Before it fills the log for all others
     /// its entries are copied whatever they take, as long as most of the log behind is dead: else
     /// the copying would never end.
-    fn copied_bytes_max(&self, number: u32, used: usize) -> u64 {
-        let index = self.index.lock();
-        let len = u64::from(index.segments[&number].segment.len);
+    fn is_copying_urgent(&self, number: u32, used: usize) -> bool {
+        let half = used as u64 * self.segment_len(number) / 2;
         let urgent = (self.options.segments_target + self.options.segments_max) / 2;
-        if used > urgent as usize && index.entry_bytes() <= used as u64 * len / 2 {
-            len
-        } else {
-            len / COPY_PART
-        }
+        used > urgent as usize && self.index.lock().entry_bytes() <= half
+    }
+
+    fn segment_len(&self, number: u32) -> u64 {
+        u64::from(self.index.lock().segments[&number].segment.len)
     }
 
     /// Everything below `self.oldest` is dead or copied, durably: say so, and let go.
-    fn declare_dead(&mut self, upkeep: &mut Upkeep) -> Result<(), WalError> {
-        self.write_parts(&[], Purpose::Upkeep)?;
+    fn declare_dead(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
+        self.write_parts(&[], Purpose::Maintenance)?;
         self.sync()?;
         let mut index = self.index.lock();
         let alive = index.segments.split_off(&self.oldest);
         let dead = std::mem::replace(&mut index.segments, alive);
         drop(index);
-        upkeep.recycled += dead.len() as u32;
+        maintenance.recycled += dead.len() as u32;
         let dead = dead.into_values().map(|used| used.segment);
         self.retired.extend(dead);
         self.free_retired();
@@ -165,7 +167,7 @@ impl Wal {
         &mut self,
         number: u32,
         alive: &Alive,
-        upkeep: &mut Upkeep,
+        maintenance: &mut Maintenance,
     ) -> Result<(), WalError> {
         let mut parts = self.encode_own(&alive.states);
         for (group, _) in &alive.pins {
@@ -173,11 +175,11 @@ impl Wal {
                 Ok(copies) => parts.extend(copies),
                 // A read that failed may succeed next time.
                 Err(ReadError::Io(error)) => return Err(WalError::Io(error)),
-                Err(_) => upkeep.unreadable.push(*group),
+                Err(_) => maintenance.unreadable.push(*group),
             }
         }
-        if upkeep.unreadable.is_empty() {
-            self.write_parts(&parts, Purpose::Upkeep)?;
+        if maintenance.unreadable.is_empty() {
+            self.write_parts(&parts, Purpose::Maintenance)?;
         }
         Ok(())
     }
@@ -272,11 +274,11 @@ impl Alive {
     }
 }
 
-/// What passes by itself is reported, not an error of the upkeep: the next call does the rest.
-fn tolerate(result: Result<(), WalError>, upkeep: &mut Upkeep) -> Result<(), WalError> {
+/// What passes by itself is reported, not an error of the maintenance: the next call does the rest.
+fn tolerate(result: Result<(), WalError>, maintenance: &mut Maintenance) -> Result<(), WalError> {
     match result {
-        Err(WalError::DiskFull(_)) => upkeep.low_on_space = true,
-        Err(error) if error.is_passing() => upkeep.postponed = Some(error.to_string()),
+        Err(WalError::DiskFull(_)) => maintenance.low_on_space = true,
+        Err(error) if error.is_passing() => maintenance.postponed = Some(error.to_string()),
         other => return other,
     }
     Ok(())

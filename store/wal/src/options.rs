@@ -13,8 +13,8 @@ pub struct WalOptions {
     /// oldest one alive, and names the groups whose entries are too many for that.
     pub segments_target: u32,
     /// Never more files than this for new data. When all but two are in use, `append` answers
-    /// [`WalError::Full`] until something is truncated; truncations, tombstones, upkeep and
-    /// openings may still begin a segment.
+    /// [`WalError::Full`] until something is truncated; truncations, tombstones, maintenance and
+    /// openings may still begin a segment. A log within its target takes a batch of any size.
     pub segments_max: u32,
     /// Files kept ready for use ahead of need, so that a full disk shows before a write needs
     /// the space: [`crate::Wal::append`] answers [`WalError::DiskFull`] with nothing written.

@@ -129,7 +129,7 @@ impl View<'_> {
                 }
             }
             Record::Truncated { upto, .. } => {
-                // The upkeep of the log may have cut further already.
+                // The maintenance of the log may have cut further already.
                 if upto.index < self.outline(group, "a truncation").truncated.index {
                     return None;
                 }

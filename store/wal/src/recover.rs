@@ -228,17 +228,17 @@ fn sync_tail(wal: &mut Wal, index: &Index, chain: &Chain) -> Result<(), WalError
     Ok(())
 }
 
-/// What this start has to put on record when it has found damage: all graves, and the states of all
+/// What this start has to put on record when it has found damage: all tombstones, and the states of all
 /// damaged groups. A group that lost its birth has a place of its own in the log again by that.
 ///
-/// After a failed sync what was read may stand in the cache alone, which calls it written: a grave
-/// that went with the power would let its dead peer serve again. Where its group lives again, the grave
+/// After a failed sync what was read may stand in the cache alone, which calls it written: a tombstone
+/// that went with the power would let its dead peer serve again. Where its group lives again, the tombstone
 /// kills nobody.
 fn newly_recorded(index: &Index, chain: &Chain) -> Vec<Stored> {
     if chain.damage.is_empty() {
         return Vec::new();
     }
-    let grave = |(id, tombstone): (&GroupId, &Tombstone)| Stored::Tombstone {
+    let tombstone = |(id, tombstone): (&GroupId, &Tombstone)| Stored::Tombstone {
         group: *id,
         payload: tombstone.payload.clone(),
         carried: index.groups.contains_key(id),
@@ -250,5 +250,10 @@ fn newly_recorded(index: &Index, chain: &Chain) -> Vec<Stored> {
         })
     };
     let carried = index.groups.iter().filter_map(carried);
-    index.tombstones.iter().map(grave).chain(carried).collect()
+    index
+        .tombstones
+        .iter()
+        .map(tombstone)
+        .chain(carried)
+        .collect()
 }

@@ -69,7 +69,7 @@ pub(crate) struct End {
 
 /// What [`Wal::maintain`] found and did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Upkeep {
+pub struct Maintenance {
     /// Segments that ceased to be in use.
     pub recycled: u32,
     /// Groups whose entries hold the oldest segment of a log over its target, and the index up
@@ -113,7 +113,7 @@ pub(crate) enum Purpose {
     Ordinary,
     /// What makes room, and the segment that every opening begins. Refusing these could leave a
     /// full log full for ever, so only the disk limits them; each is far smaller than a segment.
-    Upkeep,
+    Maintenance,
 }
 
 impl Wal {
@@ -155,7 +155,7 @@ impl Wal {
             )
         };
         let purpose = if batch.records.iter().all(makes_room) {
-            Purpose::Upkeep
+            Purpose::Maintenance
         } else {
             Purpose::Ordinary
         };
@@ -237,7 +237,7 @@ impl Wal {
             };
             groups.iter().map(carried).collect()
         };
-        self.write_parts(&self.encode_own(&records), Purpose::Upkeep)?;
+        self.write_parts(&self.encode_own(&records), Purpose::Maintenance)?;
         self.sync()?;
         Ok(())
     }
@@ -311,10 +311,10 @@ impl Wal {
 
     /// Begins writing in segment `number`, with records of the log's own, and syncs them.
     pub(crate) fn begin(&mut self, number: u32, records: Vec<Stored>) -> Result<(), WalError> {
-        self.make_ready(1, Purpose::Upkeep)?;
+        self.make_ready(1, Purpose::Maintenance)?;
         self.enter_segment(number);
         let parts = self.encode_own(&records);
-        self.write_parts(&parts, Purpose::Upkeep)?;
+        self.write_parts(&parts, Purpose::Maintenance)?;
         self.sync()?;
         Ok(())
     }
@@ -474,7 +474,10 @@ impl Wal {
         self.free_retired();
         let creatable = self.options.segments_max.saturating_sub(self.pool.files());
         let possible = self.pool.spare() as u32 + creatable;
-        if possible < segments + RESERVED && purpose == Purpose::Ordinary {
+        // Maintenance frees nothing of a log within its target: a refused batch would wait for ever.
+        let used = self.index.lock().segments.len() + self.retired.len();
+        let can_shrink = used > self.options.segments_target as usize;
+        if possible < segments + RESERVED && can_shrink && purpose == Purpose::Ordinary {
             return Err(WalError::Full {
                 segments_max: self.options.segments_max,
             });

@@ -42,7 +42,7 @@ pub enum Mutant {
     LeaseFromReceiveTime,
     /// A leader takes itself for one as long as nobody told it otherwise: its lease lasts until
     /// the check of the quorum. Raft libraries offer that as a fast way to read.
-    LeaseWhileInOffice,
+    LeaseWhileLeading,
     /// A new leader reads in its lease before it has applied the first entry of its own term.
     LeaseBeforeOwnEntry,
     /// The lease goes on while leadership is handed over, and is still published.
@@ -71,7 +71,7 @@ pub enum Mutant {
     ParentLeaseKeptInSplit,
     /// The child of a split campaigns at birth wherever it is, and votes, though its store may
     /// owe the parent's leader a promise.
-    NewbornUnbound,
+    ChildUnbound,
     /// A split that is replayed gives birth again to a child that is dead here.
     SplitOverTombstone,
     /// A message that was under way for long brings back the peer it was meant for, which has
@@ -96,6 +96,56 @@ pub enum Mutant {
     DoubtCalledRefusal,
     /// A store proposes a request whose deadline has passed.
     ProposedAfterDeadline,
+    /// A reader of a transaction takes its snapshot although a commit that it has to see is about to be
+    /// applied.
+    OpenCommitOverlooked,
+    /// A commit whose timestamp a store has chosen is forgotten at its client's deadline, though it may yet
+    /// be applied.
+    OpenCommitForgotten,
+    /// A store chooses commit timestamps without regard to readers whom earlier leaders have served.
+    EarlierReadersForgotten,
+    /// A store chooses commit timestamps without regard to its own readers.
+    ReadersUnnoticed,
+    /// An ordinary write changes a raw key that a transaction has locked.
+    RawLockOverwritten,
+    /// A read does not wait for the lock on a raw key.
+    RawLockOverlooked,
+    /// A transaction on raw keys commits although it has lost a lock.
+    LostRawLockPrepared,
+    /// The record of a transaction on raw keys is removed while some of its locks are left.
+    RawRecordForgottenEarly,
+    /// A commit stops holding readers back before its writes can be read.
+    CommitClosedEarly,
+    /// A leader disregards the readers of a region that was merged into its own.
+    MergedReadersForgotten,
+    /// A store chooses a commit timestamp above the one that was asked for.
+    CommitOneTooLate,
+    /// A store believes timestamps that placement has not given out.
+    FutureBelieved,
+    /// A store computes commit timestamps upon computed ones.
+    ComputedTimestampRaises,
+    /// A read of the past looks at one replaced version only.
+    PastReadStopsEarly,
+    /// An asynchronous commit is completed although one of its locks is missing.
+    MissingLockOverlooked,
+    /// The rollback of an asynchronous commit asks for the very decision that it is.
+    SettlingWaitsForItself,
+    /// Compactions go by the applied safe point instead of the flushed one.
+    CollectedBeforeFlushed,
+    /// Decisions see records that other replicas may have dropped.
+    CollectedRecordsSeen,
+    /// A key that is only checked to be missing gets no lock.
+    CheckLeavesNoLock,
+    /// The verdict on a transaction below the safe point leaves its pessimistic lock.
+    OldReservationStays,
+    /// A long value is removed when it is replaced, not at the safe point.
+    BodyDroppedEarly,
+    /// The client runs a transaction again whose fate the stores have forgotten.
+    ForgottenCalledRolledBack,
+    /// The client commits the other keys before the primary has decided.
+    SecondariesFirst,
+    /// The verdict on an expired pessimistic lock rolls back the prewritten lock that has replaced it.
+    ReservationVerdictFinal,
     /// A new segment of the log is written without its directory being synced: its name may be
     /// gone after a crash.
     LogDirectoryUnsynced,
@@ -155,14 +205,14 @@ pub enum Mutant {
     MergedWithoutSource,
     /// The source thaws because its target has not committed the merge yet: both may come to pass.
     RolledBackUndecided,
-    /// A peer that was merged into another is buried with the data, which is the other's by now.
+    /// A peer that was merged into another is destroyed with the data, which is the other's by now.
     MergedDataDropped,
     /// Nobody knows any more where a member of placement is that was removed, though it has a peer still.
     RemovedMemberForgotten,
     /// A member of placement that was removed is refused, and ends, while its vote is still needed.
     LeavingMemberRefused,
-    /// The only voter of placement hands over, because it is to leave, before its heir votes.
-    LeftWithoutHeir,
+    /// The only voter of placement hands over, because it is to leave, before its successor votes.
+    LeftWithoutSuccessor,
 }
 
 impl Mutant {
@@ -183,7 +233,7 @@ impl Mutant {
         Mutant::ReadIndexBeforeOwnCommit,
         Mutant::ReadBeforeApplied,
         Mutant::LeaseFromReceiveTime,
-        Mutant::LeaseWhileInOffice,
+        Mutant::LeaseWhileLeading,
         Mutant::LeaseBeforeOwnEntry,
         Mutant::LeaseKeptInTransfer,
         Mutant::LeaseWithoutDrift,
@@ -195,7 +245,7 @@ impl Mutant {
         Mutant::DecidedOnOldState,
         Mutant::IndexWithoutTerm,
         Mutant::ParentLeaseKeptInSplit,
-        Mutant::NewbornUnbound,
+        Mutant::ChildUnbound,
         Mutant::SplitOverTombstone,
         Mutant::DeadPeerRevived,
         Mutant::TombstonesForgotten,
@@ -206,6 +256,30 @@ impl Mutant {
         Mutant::AppliedIndexAhead,
         Mutant::DoubtCalledRefusal,
         Mutant::ProposedAfterDeadline,
+        Mutant::OpenCommitOverlooked,
+        Mutant::OpenCommitForgotten,
+        Mutant::EarlierReadersForgotten,
+        Mutant::ReadersUnnoticed,
+        Mutant::RawLockOverwritten,
+        Mutant::RawLockOverlooked,
+        Mutant::LostRawLockPrepared,
+        Mutant::RawRecordForgottenEarly,
+        Mutant::CommitClosedEarly,
+        Mutant::MergedReadersForgotten,
+        Mutant::CommitOneTooLate,
+        Mutant::FutureBelieved,
+        Mutant::ComputedTimestampRaises,
+        Mutant::PastReadStopsEarly,
+        Mutant::MissingLockOverlooked,
+        Mutant::SettlingWaitsForItself,
+        Mutant::CollectedBeforeFlushed,
+        Mutant::CollectedRecordsSeen,
+        Mutant::CheckLeavesNoLock,
+        Mutant::OldReservationStays,
+        Mutant::BodyDroppedEarly,
+        Mutant::ForgottenCalledRolledBack,
+        Mutant::SecondariesFirst,
+        Mutant::ReservationVerdictFinal,
         Mutant::LogDirectoryUnsynced,
         Mutant::TreeDirectoryUnsynced,
         Mutant::ManifestUnsynced,
@@ -235,7 +309,7 @@ impl Mutant {
         Mutant::MergedDataDropped,
         Mutant::RemovedMemberForgotten,
         Mutant::LeavingMemberRefused,
-        Mutant::LeftWithoutHeir,
+        Mutant::LeftWithoutSuccessor,
     ];
 
     /// The mutant of this name, in whichever case.
@@ -259,7 +333,7 @@ impl Mutant {
             Mutant::ReadIndexReused => "R10, C2",
             Mutant::ReadIndexBeforeOwnCommit | Mutant::ReadBeforeApplied => "R10",
             Mutant::LeaseFromReceiveTime
-            | Mutant::LeaseWhileInOffice
+            | Mutant::LeaseWhileLeading
             | Mutant::PromiseBroken
             | Mutant::PromiseForgotten => "C2, M3",
             Mutant::LeaseBeforeOwnEntry => "C2, R10",
@@ -270,7 +344,7 @@ impl Mutant {
             Mutant::EpochUnraised => "M1, M2",
             Mutant::DecidedOnOldState => "C1, R4",
             Mutant::IndexWithoutTerm => "F1, K1",
-            Mutant::ParentLeaseKeptInSplit | Mutant::NewbornUnbound => "M3, M4",
+            Mutant::ParentLeaseKeptInSplit | Mutant::ChildUnbound => "M3, M4",
             Mutant::SplitOverTombstone => "M4, M7",
             Mutant::DeadPeerRevived
             | Mutant::TombstonesForgotten
@@ -281,6 +355,30 @@ impl Mutant {
             Mutant::AppliedIndexAhead => "D3, L1",
             Mutant::DoubtCalledRefusal => "F1, K2",
             Mutant::ProposedAfterDeadline => "K4",
+            Mutant::OpenCommitOverlooked
+            | Mutant::OpenCommitForgotten
+            | Mutant::EarlierReadersForgotten
+            | Mutant::ReadersUnnoticed => "T1, C5",
+            Mutant::RawLockOverwritten => "C1, C6",
+            Mutant::RawLockOverlooked => "C1, C6",
+            Mutant::LostRawLockPrepared => "C1, C6",
+            Mutant::RawRecordForgottenEarly => "C1, C6",
+            Mutant::CommitClosedEarly => "X1",
+            Mutant::MergedReadersForgotten => "X1",
+            Mutant::CommitOneTooLate => "X4",
+            Mutant::FutureBelieved => "X4",
+            Mutant::ComputedTimestampRaises => "X4",
+            Mutant::PastReadStopsEarly => "T1",
+            Mutant::MissingLockOverlooked => "X3",
+            Mutant::SettlingWaitsForItself => "X6",
+            Mutant::CollectedBeforeFlushed => "X5",
+            Mutant::CollectedRecordsSeen => "X5",
+            Mutant::CheckLeavesNoLock => "X3",
+            Mutant::OldReservationStays => "X3",
+            Mutant::BodyDroppedEarly => "X2, X5",
+            Mutant::ForgottenCalledRolledBack => "X3",
+            Mutant::SecondariesFirst => "X3",
+            Mutant::ReservationVerdictFinal => "X3",
             Mutant::LogDirectoryUnsynced | Mutant::TreeDirectoryUnsynced => "D2",
             Mutant::ManifestUnsynced => "D3, L5",
             Mutant::LogUnsynced => "D1",
@@ -306,7 +404,7 @@ impl Mutant {
             | Mutant::MergedDataDropped => "M5",
             Mutant::RemovedMemberForgotten
             | Mutant::LeavingMemberRefused
-            | Mutant::LeftWithoutHeir => "R11",
+            | Mutant::LeftWithoutSuccessor => "R11",
         }
     }
 }

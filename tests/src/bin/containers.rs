@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use tinykv_tests::cluster::role_binary;
 use tinykv_tests::cluster::scenario::{ContainerReport, container};
+use tinykv_tests::program;
 
 /// Puts three stores into control groups with little memory, and writes and scans large values beside small
 /// ones. No store may be killed. Needs root.
@@ -22,16 +23,7 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    match run(&Args::parse()) {
-        Ok(report) => {
-            println!("{report:?}");
-            ExitCode::SUCCESS
-        }
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::ended(run(&Args::parse()).map(|report| println!("{report:?}")))
 }
 
 fn run(args: &Args) -> Result<ContainerReport, String> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use tinykv_tests::cluster::role_binary;
 use tinykv_tests::cluster::scenario::{Descriptors, descriptors};
+use tinykv_tests::program;
 
 /// Takes every connection of three stores that may open 256 files each, while others write; then the
 /// same with no descriptor left at all.
@@ -23,30 +24,15 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::run(run(Args::parse()))
 }
 
-async fn run(args: &Args) -> Result<(), String> {
+async fn run(args: Args) -> Result<(), String> {
     let binary = role_binary()?;
     let hold = Duration::from_secs(args.hold);
     for which in [Descriptors::SoftLimit, Descriptors::UsedUp] {
         let report = descriptors(&binary, which, args.records, args.writers, hold).await?;
-        let figures = serde_json::to_value(&report).map_err(|error| error.to_string())?;
-        println!("{which:?}: {figures:#}");
+        program::tell(&format!("{which:?}"), &report, None)?;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use tinykv_env::Prng;
 use tinykv_tests::cluster::load::client;
 use tinykv_tests::cluster::scenario::start;
 use tinykv_tests::cluster::{Cluster, Planned, Site, free_ports, role_binary};
+use tinykv_tests::program;
 use tokio::time::Instant;
 
 /// Fills small file systems by a store's own data and deletes all of it. Needs root and, for each kind,
@@ -51,20 +52,7 @@ fn main() -> ExitCode {
     if args.kinds.is_empty() {
         args.kinds = Kind::value_variants().to_vec();
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::run(run(&args))
 }
 
 async fn run(args: &Args) -> Result<(), String> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use tinykv_tests::cluster::packages::Packages;
 use tinykv_tests::cluster::{role_binary, scenario};
-use tinykv_tests::ledger;
+use tinykv_tests::program;
 
 /// Kills real processes under load and checks that nothing acknowledged is lost.
 #[derive(Debug, Parser)]
@@ -83,65 +83,46 @@ enum Scenario {
 const SPLIT_LIMIT: Duration = Duration::from_secs(3);
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::run(run(Args::parse()))
 }
 
-async fn run(args: &Args) -> Result<(), String> {
+async fn run(args: Args) -> Result<(), String> {
     let binary = role_binary()?;
-    let (kind, figures) = match args.scenario {
+    let ledger = args.ledger.as_deref();
+    match args.scenario {
         Scenario::Rolling { records, kills } => {
             let report = scenario::rolling(&binary, records, args.writers, kills).await?;
-            ("kill9_rolling", serde_json::to_value(&report))
+            program::tell("kill9_rolling", &report, ledger)
         }
         Scenario::Failover { rounds } => {
             let times = scenario::failover(&binary, rounds, args.writers).await?;
             print!("{times}");
-            ("kill9_failover", serde_json::to_value(&times))
+            program::tell("kill9_failover", &times, ledger)
         }
         Scenario::Power { rounds } => {
             let report = scenario::power(&binary, rounds, args.writers).await?;
-            ("kill9_power", serde_json::to_value(&report))
+            program::tell("kill9_power", &report, ledger)
         }
         Scenario::Packages { records } => {
             let packages = Packages::of_this_machine(records.unwrap_or(usize::MAX))?;
             let report = scenario::packages(&binary, &packages).await?;
-            ("kill9_packages", serde_json::to_value(&report))
+            program::tell("kill9_packages", &report, ledger)
         }
         Scenario::Moves { seconds } => {
             let time = Duration::from_secs(seconds);
             let report = scenario::moves(&binary, 1, time, args.writers).await?;
-            ("kill9_moves", serde_json::to_value(&report))
+            program::tell("kill9_moves", &report, ledger)
         }
-        Scenario::Upgrade { ref old, members } => {
+        Scenario::Upgrade { old, members } => {
             let course = scenario::Course::UpBackUp;
-            let report = scenario::upgrade(old, &binary, members, course, args.writers).await?;
-            ("upgrade", serde_json::to_value(&report))
+            let report = scenario::upgrade(&old, &binary, members, course, args.writers).await?;
+            program::tell("upgrade", &report, ledger)
         }
         Scenario::Placement { seconds, every } => {
             let (kills, pause) = (seconds / every.max(1), Duration::from_secs(every));
             let report =
                 scenario::placement(&binary, kills, pause, SPLIT_LIMIT, args.writers).await?;
-            ("kill9_placement", serde_json::to_value(&report))
+            program::tell("kill9_placement", &report, ledger)
         }
-    };
-    let figures = figures.map_err(|error| error.to_string())?;
-    println!("{kind}: {figures:#}");
-    match &args.ledger {
-        Some(path) => ledger::append(path, kind, &figures).map_err(|error| error.to_string()),
-        None => Ok(()),
     }
 }

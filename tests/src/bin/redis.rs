@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use tinykv_tests::cluster::{role_binary, scenario};
-use tinykv_tests::ledger;
+use tinykv_tests::program;
 
 /// Measures what clients of Redis's protocol cost, and checks what they see.
 #[derive(Debug, Parser)]
@@ -47,29 +47,16 @@ enum Scenario {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::run(run(Args::parse()))
 }
 
-async fn run(args: &Args) -> Result<(), String> {
+async fn run(args: Args) -> Result<(), String> {
     let binary = role_binary()?;
-    let (kind, figures) = match args.scenario {
+    let ledger = args.ledger.as_deref();
+    match args.scenario {
         Scenario::Connections { count } => {
             let report = scenario::connections(&binary, count).await?;
-            ("redis_connections", serde_json::to_value(&report))
+            program::tell("redis_connections", &report, ledger)
         }
         Scenario::SlowReaders {
             clients,
@@ -78,18 +65,12 @@ async fn run(args: &Args) -> Result<(), String> {
         } => {
             let stretch = Duration::from_secs(seconds);
             let report = scenario::slow_readers(&binary, clients, rounds, stretch).await?;
-            ("redis_slow_readers", serde_json::to_value(&report))
+            program::tell("redis_slow_readers", &report, ledger)
         }
         Scenario::Transactions { seconds } => {
             let lasts = Duration::from_secs(seconds);
             let report = scenario::transactions(&binary, lasts).await?;
-            ("redis_transactions", serde_json::to_value(report))
+            program::tell("redis_transactions", &report, ledger)
         }
-    };
-    let figures = figures.map_err(|error| error.to_string())?;
-    println!("{kind}: {figures:#}");
-    match &args.ledger {
-        Some(path) => ledger::append(path, kind, &figures).map_err(|error| error.to_string()),
-        None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use tinykv_tests::cluster::{role_binary, scenario};
-use tinykv_tests::ledger;
+use tinykv_tests::program;
 
 /// Lets regions grow, move and sleep, and measures what clients notice.
 #[derive(Debug, Parser)]
@@ -49,47 +49,28 @@ enum Scenario {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(run(&args)),
-        Err(error) => Err(error.to_string()),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            println!("FAILED: {problem}");
-            ExitCode::FAILURE
-        }
-    }
+    program::run(run(Args::parse()))
 }
 
-async fn run(args: &Args) -> Result<(), String> {
+async fn run(args: Args) -> Result<(), String> {
     let binary = role_binary()?;
-    let (kind, figures) = match args.scenario {
+    let ledger = args.ledger.as_deref();
+    match args.scenario {
         Scenario::Growth {
             records,
             batch,
             writers,
         } => {
             let report = scenario::growth(&binary, records, batch, writers).await?;
-            ("regions_growth", serde_json::to_value(&report))
+            program::tell("regions_growth", &report, ledger)
         }
         Scenario::Drain { records, workers } => {
             let report = scenario::drain(&binary, records, workers).await?;
-            ("regions_drain", serde_json::to_value(&report))
+            program::tell("regions_drain", &report, ledger)
         }
         Scenario::Idle { regions } => {
             let report = scenario::idle(&binary, regions).await?;
-            ("regions_idle", serde_json::to_value(&report))
+            program::tell("regions_idle", &report, ledger)
         }
-    };
-    let figures = figures.map_err(|error| error.to_string())?;
-    println!("{kind}: {figures:#}");
-    match &args.ledger {
-        Some(path) => ledger::append(path, kind, &figures).map_err(|error| error.to_string()),
-        None => Ok(()),
     }
 }

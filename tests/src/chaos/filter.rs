@@ -1,4 +1,4 @@
-//! Dropping packets at the door of a namespace, and counting them.
+//! Dropping packets that enter a namespace, and counting them.
 
 use super::tool::{find, run, run_with_input};
 

@@ -80,7 +80,7 @@ impl Fleet {
             let port = if node < PLACEMENTS { 2379 } else { 20160 };
             planned.push(Planned {
                 address: format!("{}:{port}", Network::ip(node)),
-                resp: None,
+                resp: (node >= PLACEMENTS).then(|| format!("{}:6380", Network::ip(node))),
                 site,
             });
         }

@@ -22,6 +22,8 @@ pub(super) struct Evidence {
     pub(super) recovery: Duration,
     pub(super) changes: Changes,
     pub(super) regions: u64,
+    pub(super) transactions: u64,
+    pub(super) transfers: Option<u64>,
     pub(super) drawn: Drawn,
     pub(super) fired: Fired,
     pub(super) refusals: BTreeMap<&'static str, u64>,
@@ -47,6 +49,10 @@ pub struct Report {
     pub undetermined: u64,
     /// Registers, lists and counters, each of them linearizable.
     pub keys: usize,
+    /// Transactions that were committed, all of them isolated.
+    pub transactions: u64,
+    /// Transfers by `MULTI` between regions, which kept their sum; none without redis-py.
+    pub transfers: Option<u64>,
     /// The longest time without any success.
     pub longest_gap_ms: u64,
     /// From the last strike until every part of the key space took a write.
@@ -78,6 +84,8 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
         refusals: evidence.refusals,
         undetermined: checked.unknown as u64,
         keys: checked.keys,
+        transactions: evidence.transactions,
+        transfers: evidence.transfers,
         longest_gap_ms: longest_gap(operations).as_millis() as u64,
         recovery_ms: evidence.recovery.as_millis() as u64,
         regions: evidence.regions,
@@ -90,6 +98,11 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
         return Err(format!(
             "only {} operations succeeded, {needed} are needed to show anything\n{report}",
             report.succeeded
+        ));
+    }
+    if report.transactions == 0 || report.transfers == Some(0) {
+        return Err(format!(
+            "no transaction was committed, so nothing was shown\n{report}"
         ));
     }
     for what in evidence.nemesis.must_fire() {
@@ -131,6 +144,11 @@ impl fmt::Display for Report {
             f,
             "  longest gap without a success {} ms; all writable {} ms after the last strike; {:?}",
             self.longest_gap_ms, self.recovery_ms, self.changes
+        )?;
+        let (transactions, transfers) = (self.transactions, self.transfers.unwrap_or(0));
+        writeln!(
+            f,
+            "  {transactions} transactions isolated; {transfers} transfers by MULTI kept the sum"
         )?;
         write!(f, "  fired: {:?}; {:?}", self.fired, self.drawn)
     }

@@ -18,8 +18,10 @@ mod judge;
 mod load;
 mod nemesis;
 mod network;
+mod tellers;
 mod tool;
 mod topology;
+mod transfers;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +44,9 @@ use fleet::{Fleet, PLACEMENTS, STORES};
 use load::{DISK_FULL, History, Load, PARTS, borders, client_of, probe_key};
 use nemesis::{Fired, Scene};
 use network::Network;
+use tellers::Tellers;
 use topology::Topology;
+use transfers::Transfers;
 
 /// How long the cluster may take to become whole, before and after.
 const WHOLE_LIMIT: Duration = Duration::from_secs(120);
@@ -50,6 +54,8 @@ const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);
 /// How often timestamps and ids are drawn.
 const DRAW_PAUSE: Duration = Duration::from_millis(50);
+/// The same between two tries to write to a disk that was full.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A nemesis that has not shown itself in its time strikes on for as long again and so much longer.
 const FIRE_LIMIT: Duration = Duration::from_secs(60);
@@ -214,6 +220,8 @@ impl Run<'_> {
 
         let drawing = Drawing::start(&placements, DRAW_PAUSE);
         let load = Load::start(&placements, self.history, &mut self.random);
+        let tellers = Tellers::start(&placements, &mut self.random).await?;
+        let transfers = Transfers::start(self.fleet.cluster.resp())?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
         self.strike_for(time, &drawing).await?;
@@ -222,6 +230,11 @@ impl Run<'_> {
         let recovery = self.recover(&placements).await?;
         let changes = topology.stop().await?;
         load.stop(&placements).await?;
+        let transactions = Box::pin(tellers.stop(&placements)).await?;
+        let transfers = match transfers {
+            Some(transfers) => Some(transfers.stop().await?),
+            None => None,
+        };
         let whole = wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
         for node in self.fleet.cluster.nodes() {
             wait_until_healthy(self.fleet.cluster.address(node), WHOLE_LIMIT).await?;
@@ -232,6 +245,8 @@ impl Run<'_> {
             nemesis: self.nemesis,
             struck,
             recovery,
+            transactions,
+            transfers,
             changes,
             regions: whole.regions_total,
             drawn,
@@ -291,11 +306,18 @@ impl Run<'_> {
         let mut writes = JoinSet::new();
         for part in 0..PARTS {
             let (client, history) = (client.clone(), Arc::clone(self.history));
+            let limit = self.options.recovery_limit;
             writes.spawn(async move {
                 let key = probe_key(part);
-                let action = Action::Put(format!("after-{part}"));
-                let outcome = history.call(&client, 1_000 + part, &key, action).await;
-                (key, outcome)
+                loop {
+                    let action = Action::Put(format!("after-{part}"));
+                    let outcome = history.call(&client, 1_000 + part, &key, action).await;
+                    // A store says that its disk is full until it has looked again.
+                    if outcome != checker::Outcome::DefinitelyNot || begin.elapsed() >= limit {
+                        return (key, outcome);
+                    }
+                    sleep(LOOK_INTERVAL).await;
+                }
             });
         }
         while let Some(written) = writes.join_next().await {

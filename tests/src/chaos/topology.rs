@@ -14,8 +14,8 @@ use crate::cluster::operator::{move_peer, region_of, split, transfer_leader};
 
 use super::load::{History, PARTS, border_of_now, probe_key};
 
-/// How long a wish may take; what the nemesis does not let come true is given up.
-const WISH_LIMIT: Duration = Duration::from_secs(5);
+/// How long a request may take; what the nemesis does not let come true is given up.
+const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// More regions would make the cluster larger, not the test better.
 const SPLITS_MAX: u64 = 30;
 
@@ -25,7 +25,7 @@ pub(super) struct Changes {
     splits: u64,
     transfers: u64,
     moves: u64,
-    /// Wishes that did not come true in time.
+    /// Requests that did not come true in time.
     given_up: u64,
 }
 
@@ -47,7 +47,7 @@ impl Topology {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut changes = Changes::default();
-            // The pauses are the schedule of the wishes: nothing is waited for but the end.
+            // The pauses are the schedule of the requests: nothing is waited for but the end.
             let pause = |random: &mut Prng| Duration::from_millis(random.between(1_000, 4_000));
             while timeout(pause(&mut random), &mut stopped).await.is_err() {
                 change(&placements, &history, &mut random, &mut changes).await;
@@ -57,11 +57,11 @@ impl Topology {
         Topology { stop, task }
     }
 
-    /// Ends it after the wish at hand, or at once if it pauses.
+    /// Ends it after the request at hand, or at once if it pauses.
     pub(super) async fn stop(mut self) -> Result<Changes, String> {
         let asked = self.stop.send(());
-        asked.map_err(|()| "whoever wishes has ended by itself")?;
-        let changes = self.task.join_next().await.ok_or("nobody wishes")?;
+        asked.map_err(|()| "whoever requests has ended by itself")?;
+        let changes = self.task.join_next().await.ok_or("nobody requests")?;
         changes.map_err(|error| error.to_string())
     }
 }
@@ -76,7 +76,7 @@ async fn change(
     let kind = random.below(3);
     if kind == 0 && changes.splits < SPLITS_MAX {
         let at = border_of_now(history, part);
-        match split(placements, &[&at], WISH_LIMIT).await {
+        match split(placements, &[&at], REQUEST_LIMIT).await {
             Ok(()) => changes.splits += 1,
             Err(_) => changes.given_up += 1,
         }
@@ -112,8 +112,8 @@ async fn change(
         return;
     };
     let done = match kind {
-        1 => transfer_leader(placements, &key, *follower, WISH_LIMIT).await,
-        _ => move_peer(placements, &key, (*from, *to), WISH_LIMIT).await,
+        1 => transfer_leader(placements, &key, *follower, REQUEST_LIMIT).await,
+        _ => move_peer(placements, &key, (*from, *to), REQUEST_LIMIT).await,
     };
     match (kind, done) {
         (_, Err(_)) => changes.given_up += 1,

@@ -5,12 +5,28 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Cluster;
+use super::{Cluster, Node};
 
 /// How long a cluster may take to get somewhere.
 const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
+    /// Starts one member of placement and the first stores, and waits until all of them are up and
+    /// nothing is wrong.
+    ///
+    /// # Panics
+    /// That does not come to be.
+    pub fn start_stores(&mut self, stores: usize) {
+        let first = (0..stores).map(Node::Store);
+        for node in [Node::Placement(0)].into_iter().chain(first) {
+            self.start(node).expect("started");
+        }
+        self.until(&["store", "list"], |list| {
+            list.matches(r#""state": "up""#).count() == stores
+        });
+        self.until(&["status"], |_| true);
+    }
+
     /// Runs the command line on this cluster; answers are JSON.
     ///
     /// # Panics

@@ -19,6 +19,7 @@ pub mod operator;
 pub mod packages;
 mod ports;
 pub mod records;
+pub mod relocation;
 pub mod resp;
 pub mod scenario;
 mod site;

@@ -8,8 +8,8 @@ use tinykv_placement::schedule::SPLIT_KEYS_MAX;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{
-    AddOperatorRequest, ListOperatorsRequest, MovePeer, OperatorStatus, OverviewResponse,
-    RegionStatus, SplitAtKeys, TransferLeaderTo,
+    AddOperatorRequest, ListOperatorsRequest, MergeInto, MovePeer, OperatorStatus,
+    OverviewResponse, RegionStatus, SplitAtKeys, TransferLeaderTo,
 };
 use tokio::time::{Instant, interval, timeout};
 use tonic::transport::Channel;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use super::health::overview;
 
 /// How often progress is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long one question may take.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,7 +29,7 @@ pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Res
     let deadline = Instant::now() + limit;
     for key in keys {
         let key = Bytes::from((*key).to_owned());
-        let wish = AddOperatorRequest {
+        let request = AddOperatorRequest {
             key: key.clone(),
             action: Some(Action::Split(SplitAtKeys {
                 keys: vec![key.clone()],
@@ -42,11 +42,33 @@ pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Res
                 region.is_some_and(|region| region.start_key == key)
             })
         };
-        until(placements, &wish, begins, deadline)
+        until(placements, &request, begins, deadline)
             .await
             .map_err(|problem| format!("no region begins at {key:?}: {problem}"))?;
     }
     Ok(())
+}
+
+/// Merges the region that begins at a raw key into the one before it.
+///
+/// # Errors
+/// A region still begins there when the time is up, and why as far as it is known.
+pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<(), String> {
+    let before = |whole: &OverviewResponse| {
+        let mut regions = whole.regions.iter().filter_map(|it| it.region.as_ref());
+        regions.find(|it| it.end_key == key).map(|it| it.id)
+    };
+    let whole = overview(placements)
+        .await
+        .ok_or("placement does not answer")?;
+    let target_region_id = before(&whole).ok_or(format!("no region ends at {key}"))?;
+    let request = AddOperatorRequest {
+        key: Bytes::from(key.to_owned()),
+        action: Some(Action::Merge(MergeInto { target_region_id })),
+        ..AddOperatorRequest::default()
+    };
+    let is_merged = |whole: &OverviewResponse| before(whole).is_none();
+    until(placements, &request, is_merged, Instant::now() + limit).await
 }
 
 /// Splits at ascending routing keys that lie in one region, as many at once as placement takes.
@@ -60,7 +82,7 @@ pub async fn split_often(
 ) -> Result<(), String> {
     let deadline = Instant::now() + limit;
     for keys in keys.chunks(SPLIT_KEYS_MAX) {
-        let wish = AddOperatorRequest {
+        let request = AddOperatorRequest {
             key: keys[0].clone(),
             action: Some(Action::Split(SplitAtKeys {
                 keys: keys.to_vec(),
@@ -75,7 +97,7 @@ pub async fn split_often(
             let starts: BTreeSet<&Bytes> = regions.map(|region| &region.start_key).collect();
             keys.iter().all(|key| starts.contains(key))
         };
-        until(placements, &wish, begin, deadline)
+        until(placements, &request, begin, deadline)
             .await
             .map_err(|problem| format!("regions do not begin at {:?}: {problem}", keys[0]))?;
     }
@@ -92,7 +114,7 @@ pub async fn transfer_leader(
     store: u64,
     limit: Duration,
 ) -> Result<(), String> {
-    let wish = AddOperatorRequest {
+    let request = AddOperatorRequest {
         key: Bytes::from(key.to_owned()),
         action: Some(Action::TransferLeader(TransferLeaderTo { store_id: store })),
         ..AddOperatorRequest::default()
@@ -101,7 +123,7 @@ pub async fn transfer_leader(
         let leader = region_of(whole, key).and_then(|status| status.leader.as_ref());
         leader.is_some_and(|leader| leader.store_id == store)
     };
-    until(placements, &wish, led, Instant::now() + limit).await
+    until(placements, &request, led, Instant::now() + limit).await
 }
 
 /// Moves the peer of the region that contains a raw key from one store to another.
@@ -114,7 +136,7 @@ pub async fn move_peer(
     (from, to): (u64, u64),
     limit: Duration,
 ) -> Result<(), String> {
-    let wish = AddOperatorRequest {
+    let request = AddOperatorRequest {
         key: Bytes::from(key.to_owned()),
         action: Some(Action::MovePeer(MovePeer {
             from_store_id: from,
@@ -129,7 +151,7 @@ pub async fn move_peer(
             on(to) && !on(from)
         })
     };
-    until(placements, &wish, moved, Instant::now() + limit).await
+    until(placements, &request, moved, Instant::now() + limit).await
 }
 
 /// The region that contains a raw key.
@@ -140,11 +162,11 @@ pub fn region_of<'a>(whole: &'a OverviewResponse, key: &str) -> Option<&'a Regio
     })
 }
 
-/// Wishes until what was wished for is there: placement may refuse at first (the region is busy, or
+/// Requests until what was wished for is there: placement may refuse at first (the region is busy, or
 /// changed meanwhile, or placement has no leader) or give up (a store died in the middle).
 async fn until(
     placements: &[String],
-    wish: &AddOperatorRequest,
+    request: &AddOperatorRequest,
     there: impl Fn(&OverviewResponse) -> bool,
     deadline: Instant,
 ) -> Result<(), String> {
@@ -161,7 +183,7 @@ async fn until(
         if Instant::now() >= deadline {
             return Err(last);
         }
-        match begin(placements, wish).await {
+        match begin(placements, request).await {
             Err(problem) => last = problem,
             Ok(operator) => last = ended(placements, operator, deadline).await,
         }
@@ -169,13 +191,16 @@ async fn until(
 }
 
 /// Begins an operator; whichever member leads takes it.
-async fn begin(placements: &[String], wish: &AddOperatorRequest) -> Result<OperatorStatus, String> {
+async fn begin(
+    placements: &[String],
+    request: &AddOperatorRequest,
+) -> Result<OperatorStatus, String> {
     let mut last = "no member takes orders".to_owned();
     for address in placements {
         let Some(mut client) = connect(address).await else {
             continue;
         };
-        match timeout(QUESTION_TIMEOUT, client.add_operator(wish.clone())).await {
+        match timeout(QUESTION_TIMEOUT, client.add_operator(request.clone())).await {
             Err(_) => last = format!("{address} did not answer"),
             Ok(Err(status)) => last = status.message().to_owned(),
             Ok(Ok(answer)) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// How long an answer may take: longer than any deadline of the store.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a door answers.
+/// What a server answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// `+`
@@ -41,7 +41,7 @@ impl Answer {
     }
 }
 
-/// A connection to a door.
+/// A connection to a server.
 #[derive(Debug)]
 pub struct Connection {
     stream: BufReader<TcpStream>,

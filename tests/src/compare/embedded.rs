@@ -40,10 +40,11 @@ pub struct Data {
     pool: Vec<u8>,
 }
 
-struct Random(u64);
+/// A source of chance, the same for every store.
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
-    fn next(&mut self) -> u64 {
+    pub(super) fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;

@@ -63,8 +63,8 @@ pub(super) enum Fault {
     Split,
     /// A region is to become a part of a neighbour.
     Merge,
-    /// An operator steers placement.
-    Steer { how: Steering, store: usize },
+    /// An administrator calls placement.
+    Admin { call: AdminCall, store: usize },
     /// The placement group gets another member.
     AddMember,
     /// A member of the placement group is to leave.
@@ -92,9 +92,9 @@ pub(super) enum Fault {
     Reluctance { process: usize, for_: Duration },
 }
 
-/// What an operator wants of placement.
+/// What an administrator asks placement for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Steering {
+pub(super) enum AdminCall {
     /// A store is emptied, or stays after all.
     Drain,
     /// A store is kept from leading, or leads again.
@@ -103,51 +103,9 @@ pub(super) enum Steering {
     Scatter,
 }
 
-impl Steering {
-    fn name(self) -> &'static str {
-        match self {
-            Steering::Drain => "drain",
-            Steering::EvictLeaders => "evict_leaders",
-            Steering::Scatter => "scatter",
-        }
-    }
-
+impl AdminCall {
     fn of(self, store: usize) -> Fault {
-        Fault::Steer { how: self, store }
-    }
-}
-
-impl Fault {
-    /// One word for reports.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Fault::Partition(_) => "partition",
-            Fault::Heal => "heal",
-            Fault::Crash { .. } => "crash",
-            Fault::CrashAtIo { .. } => "crash_at_io",
-            Fault::Pause { .. } => "pause",
-            Fault::SlowDisk { .. } => "slow_disk",
-            Fault::PowerLoss { .. } => "power_loss",
-            Fault::Transfer => "transfer_leader",
-            Fault::Move => "move_peer",
-            Fault::Split => "split",
-            Fault::Merge => "merge",
-            Fault::Steer { how, .. } => how.name(),
-            Fault::AddMember => "add_member",
-            Fault::RemoveMember => "remove_member",
-            Fault::ClockJump { .. } => "clock_jump",
-            Fault::DiskFull { .. } => "disk_full",
-            Fault::Refuse { refusal, .. } => match refusal.error {
-                SystemError::ProcessDescriptors | SystemError::MachineDescriptors => {
-                    "no_descriptors"
-                }
-                SystemError::DiskFull | SystemError::QuotaFull => "no_quota",
-                _ => "no_memory",
-            },
-            Fault::SyncError { .. } => "sync_error",
-            Fault::LogDamage { .. } => "log_damage",
-            Fault::Reluctance { .. } => "reluctance",
-        }
+        Fault::Admin { call: self, store }
     }
 }
 
@@ -235,10 +193,12 @@ impl Plan {
         }
     }
 
-    /// The next fault, to one of so many processes, and how long to wait for it.
-    pub(super) fn next(&mut self, processes: usize) -> (Duration, Fault) {
+    /// How long to wait for the next fault, its kind, and what it does to one of so many processes.
+    pub(super) fn next(&mut self, processes: usize) -> (Duration, &'static str, Fault) {
         let wait = Duration::from_millis(self.random.between(self.pause.0, self.pause.1));
-        (wait, self.fault(processes))
+        let process = self.random.below(processes as u64) as usize;
+        let kind = self.random.pick(&self.kinds).copied().unwrap_or("heal");
+        (wait, kind, self.fault(kind, process))
     }
 
     /// How long a stopped store stays down.
@@ -246,9 +206,7 @@ impl Plan {
         Duration::from_millis(self.random.between(10, 1_500))
     }
 
-    fn fault(&mut self, processes: usize) -> Fault {
-        let process = self.random.below(processes as u64) as usize;
-        let kind = self.random.pick(&self.kinds).copied().unwrap_or("heal");
+    fn fault(&mut self, kind: &str, process: usize) -> Fault {
         match kind {
             "partition" => Fault::Partition(self.cut()),
             "crash" => Fault::Crash {
@@ -277,9 +235,9 @@ impl Plan {
             "move_peer" => Fault::Move,
             "split" => Fault::Split,
             "merge" => Fault::Merge,
-            "drain" => Steering::Drain.of(process),
-            "evict_leaders" => Steering::EvictLeaders.of(process),
-            "scatter" => Steering::Scatter.of(process),
+            "drain" => AdminCall::Drain.of(process),
+            "evict_leaders" => AdminCall::EvictLeaders.of(process),
+            "scatter" => AdminCall::Scatter.of(process),
             "add_member" => Fault::AddMember,
             "remove_member" => Fault::RemoveMember,
             "clock_jump" => {

@@ -2,8 +2,9 @@
 //!
 //! A seed draws everything: the weather of the network, the speed of the clocks, the sizes of
 //! memtables and log segments, which kinds of faults occur, and what clients ask for. Stores run
-//! the production `Shard`, `Engine` and state machine over [`tinykv_env::SimEnv`]; only threads,
-//! sockets and gRPC are left out, and clusters of real processes cover those.
+//! the production `Shard`, `Engine` and state machine over [`tinykv_env::SimEnv`], and the production
+//! service, reporting and splitting; only threads, sockets and gRPC are left out, and clusters of real
+//! processes cover those.
 //!
 //! In three seeds of five there is a placement group, of one member or of three. Each member runs the
 //! production core, `tinykv_placement::core`, from its leader loop to its gRPC methods, on a machine of its
@@ -15,7 +16,8 @@
 //! world does all that itself, more ruthlessly than any operator, and clients know by themselves
 //! who holds what.
 //!
-//! Clients run the cores of `tinykv-client`, and stores answer them in the messages of the wire.
+//! Clients run the cores of `tinykv-client`; what they and the stores say to each other are the messages of
+//! the wire.
 //! What clients want comes from one of two generators that share nothing.
 //!
 //! A run has two phases. In the safety phase everything may fail, and after each event the
@@ -75,12 +77,12 @@
 //! | M7 | `I::on_region`, `I::on_leader`, `I::on_progress`, ghosts at the end |
 //! | M8, M9, M10 | `invariants/placement` |
 //! | M11 | liveness, with leaders that fail as they enter or leave a joint configuration |
-//! | M12 | `letter` |
+//! | M12 | `envelope` |
 //! | C3 | `invariants/placement`: the pace of timestamps |
 //! | C4 | the checker |
 //! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it leaves |
 //! | D3, L1 | `D::on_recovered` |
-//! | D4 | `World::settle`: a process whose sync failed has ended; `Host::engine_trouble`: no other error ends one |
+//! | D4 | `World::settle`: a process whose sync failed has ended; `Host::engine_failure`: no other error ends one |
 //! | D5, D6 | `Host::recover`: a crash is no damage, damage is seen; `D::on_recovered`: what was cut off stays so; `D::on_send`: the damaged promise nothing, nor do peers that the damage took |
 //! | D8 | liveness after space has come back; writes refused meanwhile took no effect, says the checker |
 //! | D9 | `placement::member`: a member with its log may take part; `world::members`: who was not removed goes on, who was removed ends |
@@ -92,26 +94,28 @@
 //! # Map
 //!
 //! `setup` is what a seed is run with, `minimize` makes a failing one smaller. `world` is the run
-//! itself, with its faults; `host` is a machine with a process on it, `store` and
-//! `placement` are the two kinds of processes, `client` is a client, `workload` what clients want; `invariants` is what must hold,
-//! `judge` whether a batch was real work.
+//! itself, with its faults; `host` is a machine with a process on it, `store` and `placement` are the two
+//! kinds of processes, whose production tasks `runtime` polls; `client` is a client, `workload` what clients
+//! want; `invariants` is what must hold, `judge` whether a batch was real work.
 
 mod client;
+mod envelope;
+mod event;
 mod faults;
-mod happening;
 mod host;
 mod invariants;
 mod judge;
-mod letter;
 mod minimize;
 mod network;
 mod placement;
 mod process;
 mod report;
+mod runtime;
 mod schedule;
 mod setup;
 mod store;
 mod trace;
+mod transactions;
 mod watched;
 mod workload;
 mod world;
@@ -146,7 +150,8 @@ pub fn run(seed: u64, profile: Profile, keep_trace: bool) -> Outcome {
 pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
     let mut world = world::World::new(seed, setup, keep_trace);
     let life = std::panic::AssertUnwindSafe(|| world.run());
-    let violation = std::panic::catch_unwind(life).unwrap_or_else(|panic| {
+    let (ended, probes) = tinykv_store::probe::collect(|| std::panic::catch_unwind(life));
+    let violation = ended.unwrap_or_else(|panic| {
         let text = panic
             .downcast_ref::<String>()
             .map(String::as_str)
@@ -154,7 +159,11 @@ pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
             .unwrap_or("a panic without text");
         Some(format!("assertion: {text}"))
     });
-    world.into_outcome(violation)
+    let mut outcome = world.into_outcome(violation);
+    for probe in probes {
+        outcome.report.probe(probe);
+    }
+    outcome
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a seed is run with: how much work it is, and what of its bad luck is taken away. A seed
+//! What a seed is run with: how much work it is, and which of its faults are taken away. A seed
 //! draws its environment by itself; the limits here only take from it, to find out what a failure
 //! really needs.
 

@@ -17,6 +17,7 @@ pub(super) struct Watched<S>(pub(super) S);
 
 impl<S: StateMachine<Reply: Debug>> StateMachine for Watched<S> {
     type Reply = S::Reply;
+    type Command = (Bytes, S::Command);
 
     fn ranges(region: &Region) -> Vec<KeyRange> {
         S::ranges(region)
@@ -26,11 +27,15 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for Watched<S> {
         S::state_key(group)
     }
 
-    fn check(region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal> {
+    fn decode(command: &Bytes) -> Result<(Bytes, S::Command), Refusal> {
+        Ok((command.clone(), S::decode(command)?))
+    }
+
+    fn check(region: &Arc<Region>, (_, command): &(Bytes, S::Command)) -> Result<(), Refusal> {
         S::check(region, command)
     }
 
-    fn wanted(command: &Bytes) -> Vec<Bytes> {
+    fn wanted((_, command): &(Bytes, S::Command)) -> Vec<Bytes> {
         S::wanted(command)
     }
 
@@ -50,15 +55,15 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for Watched<S> {
         &mut self,
         region: &Arc<Region>,
         entry: EntryId,
-        command: &Bytes,
+        (encoded, command): (Bytes, S::Command),
         context: &mut ApplyContext<'_>,
     ) -> Result<S::Reply, NeedsKeys> {
         assert!(
-            S::check(region, command).is_ok(),
+            S::check(region, &command).is_ok(),
             "K6: entry {entry} is applied to a region that does not hold its keys: {region:?}"
         );
         let reply = self.0.apply(region, entry, command, context)?;
-        context.observe(command.clone(), ObservationKind::Put);
+        context.observe(encoded, ObservationKind::Put);
         context.observe(Bytes::from(format!("{reply:?}")), ObservationKind::Put);
         Ok(reply)
     }

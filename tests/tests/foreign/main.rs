@@ -3,6 +3,7 @@
 //! What a machine lacks (redis-cli, a Python with the client) is skipped with a line that begins
 //! with SKIPPED.
 
+mod juicefs;
 mod oracle;
 mod redis;
 mod redis_go;
@@ -11,8 +12,10 @@ mod redis_python;
 mod redis_rust;
 mod resp;
 mod resp_load;
+mod tikv_changes;
 mod tikv_python;
 mod tikv_rust;
+mod tikv_transactions;
 
 use std::path::Path;
 use std::time::Duration;

@@ -324,7 +324,7 @@ fn random_commands_are_answered_as_by_redis() {
         number("TINYKV_ORACLE_COMMANDS", COMMANDS),
         number("TINYKV_ORACLE_SEED", 0x5EED),
     );
-    let mut ours = Connection::open(&cluster.resp()[0]).expect("a door");
+    let mut ours = Connection::open(&cluster.resp()[0]).expect("a server");
     let mut theirs = oracle.connect();
     let compared = compare(&mut ours, &mut theirs, Draw(seed), commands);
     let compared = compared.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));

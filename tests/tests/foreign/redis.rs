@@ -53,38 +53,38 @@ fn redis_cli_works_on_any_store() {
         return;
     }
     let cluster = cluster();
-    let doors = cluster.resp();
-    for (number, door) in doors.iter().enumerate() {
+    let servers = cluster.resp();
+    for (number, server) in servers.iter().enumerate() {
         // Every store is asked for keys of every region, led wherever they are.
         for at in (0..200).step_by(20) {
             let (key, value) = (key(at), format!("{number} of {at}"));
-            assert_eq!(cli(door, &["SET", &key, &value]), "OK");
-            let other = &doors[(number + 1) % doors.len()];
+            assert_eq!(cli(server, &["SET", &key, &value]), "OK");
+            let other = &servers[(number + 1) % servers.len()];
             assert_eq!(cli(other, &["GET", &key]), value);
         }
-        assert_eq!(cli(door, &["INCR", "k999"]), (number + 1).to_string());
+        assert_eq!(cli(server, &["INCR", "k999"]), (number + 1).to_string());
     }
-    let door = &doors[0];
+    let server = &servers[0];
     assert_eq!(
-        cli(door, &["MGET", "k000", "none", "k180"]),
+        cli(server, &["MGET", "k000", "none", "k180"]),
         "2 of 0\n\n2 of 180"
     );
-    assert_eq!(cli(door, &["-3", "MGET", "none", "k000"]), "\n2 of 0");
+    assert_eq!(cli(server, &["-3", "MGET", "none", "k000"]), "\n2 of 0");
     let expected: Vec<String> = (0..200).step_by(20).map(key).collect();
     let mut expected = expected.join("\n");
     expected.push_str("\nk999");
-    assert_eq!(cli(door, &["--scan"]), expected);
+    assert_eq!(cli(server, &["--scan"]), expected);
     assert_eq!(
-        cli(door, &["--scan", "--pattern", "k1*"]).lines().count(),
+        cli(server, &["--scan", "--pattern", "k1*"]).lines().count(),
         5
     );
-    assert_eq!(cli(door, &["DBSIZE"]), "11");
-    assert!(cli(door, &["GET"]).contains("ERR wrong number of arguments for 'get' command"));
-    assert!(cli(door, &["INCR", "k000"]).contains("ERR value is not an integer"));
+    assert_eq!(cli(server, &["DBSIZE"]), "11");
+    assert!(cli(server, &["GET"]).contains("ERR wrong number of arguments for 'get' command"));
+    assert!(cli(server, &["INCR", "k000"]).contains("ERR value is not an integer"));
     // A session as people have them: it asks for COMMAND DOCS before the first prompt.
     let session = run(
         "redis-cli",
-        door,
+        server,
         &[],
         "SET a 'b c'\nGET a\nTTL a\nDEL a a\n",
     );
@@ -118,7 +118,7 @@ fn redis_benchmark_runs_clean() {
         return;
     }
     let cluster = cluster();
-    let door = &cluster.resp()[1];
+    let server = &cluster.resp()[1];
     let runs: [&[&str]; 2] = [
         &["-t", "set,get,incr,mset", "-n", "2000", "-q"],
         &[
@@ -126,7 +126,7 @@ fn redis_benchmark_runs_clean() {
         ],
     ];
     for arguments in runs {
-        let text = run("redis-benchmark", door, arguments, "");
+        let text = run("redis-benchmark", server, arguments, "");
         println!("{text}");
         assert!(text.contains("requests per second"), "{text}");
         let lower = text.to_lowercase();

@@ -25,11 +25,9 @@ def pipelines(client):
     # These lie in one region.
     answers = client.pipeline().incr("k021").set("k022", "1").expire("k021", 1000).mget("k021", "k022").execute()
     check(answers, [1, True, True, [b"1", b"1"]], "a transaction")
-    apart = client.pipeline().incr("k021").set("k150", "1")
-    told = refused(redis.ResponseError, apart.execute, "a transaction over two regions was carried out")
-    # It makes an exception of the first word, CROSSSLOT.
-    check(told.startswith("nothing was done: "), True, told)
-    check(client.mget("k021", "k150"), [b"1", None], "after a refused transaction")
+    apart = client.pipeline().get("k021").set("k150", "1").execute()
+    check(apart, [b"1", True], "a transaction over two regions")
+    check(client.getdel("k150"), b"1", "its write")
     check(client.pipeline(transaction=False).incr("k021").get("k021").execute(), [2, b"2"], "a plain pipeline")
 
 

@@ -1,4 +1,4 @@
-//! The RESP doors of a cluster, byte by byte: needs no program but ours.
+//! The RESP servers of a cluster, byte by byte: needs no program but ours.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,53 +11,53 @@ use super::{cluster, key};
 #[test]
 fn any_store_serves_any_key() {
     let cluster = cluster();
-    let open = |store: usize| Connection::open(&cluster.resp()[store]).expect("a door");
-    let mut doors: Vec<Connection> = (0..3).map(open).collect();
+    let open = |store: usize| Connection::open(&cluster.resp()[store]).expect("a server");
+    let mut servers: Vec<Connection> = (0..3).map(open).collect();
     let mut work = || -> io::Result<()> {
-        strings(&mut doors)?;
-        numbers(&mut doors)?;
-        times(&mut doors[1])?;
-        scans(&mut doors)?;
-        pipelines(&mut doors[2])?;
-        telnet(&mut doors[0])?;
-        transactions(&mut doors[1])?;
-        watches(&mut doors)?;
-        newer_protocol(&mut doors[0])
+        strings(&mut servers)?;
+        numbers(&mut servers)?;
+        times(&mut servers[1])?;
+        scans(&mut servers)?;
+        pipelines(&mut servers[2])?;
+        telnet(&mut servers[0])?;
+        transactions(&mut servers[1])?;
+        watches(&mut servers)?;
+        newer_protocol(&mut servers[0])
     };
     if let Err(error) = work() {
         panic!("{error}\n{}", cluster.logs());
     }
-    drop(doors);
+    drop(servers);
     refusals(|| open(0)).unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
 }
 
-/// Doors that were never used before find all regions, since their stores know them.
+/// Servers that were never used before find all regions, since their stores know them.
 #[test]
-fn all_keys_are_served_at_any_door_without_placement() {
+fn all_keys_are_served_at_any_server_without_placement() {
     let mut cluster = cluster();
     let addresses = cluster.resp().to_vec();
     let mut work = || -> io::Result<()> {
-        let mut door = Connection::open(&addresses[0])?;
+        let mut server = Connection::open(&addresses[0])?;
         for number in 0..200 {
-            assert_eq!(door.call(&["SET", &key(number), "old"])?, Answer::ok());
+            assert_eq!(server.call(&["SET", &key(number), "old"])?, Answer::ok());
         }
         cluster.kill(Node::Placement(0))?;
         for address in &addresses[1..] {
-            let mut door = Connection::open(address)?;
+            let mut server = Connection::open(address)?;
             for number in 0..200 {
                 let key = key(number);
-                assert_eq!(door.call(&["GET", &key])?, Answer::bulk("old"));
-                assert_eq!(door.call(&["APPEND", &key, ""])?, Answer::Integer(3));
+                assert_eq!(server.call(&["GET", &key])?, Answer::bulk("old"));
+                assert_eq!(server.call(&["APPEND", &key, ""])?, Answer::Integer(3));
             }
         }
-        // Leaders die, others are elected, and a door finds them.
+        // Leaders die, others are elected, and a server finds them.
         cluster.kill(Node::Store(0))?;
-        let mut door = Connection::open(&addresses[2])?;
+        let mut server = Connection::open(&addresses[2])?;
         for number in 0..200 {
             let set = ["SET", &key(number), "new"];
             // Nobody knows what became of a command that was on its way to the killed store.
-            let answer = match door.call(&set)? {
-                Answer::Error(error) if error.starts_with("UNDETERMINED") => door.call(&set)?,
+            let answer = match server.call(&set)? {
+                Answer::Error(error) if error.starts_with("UNDETERMINED") => server.call(&set)?,
                 answer => answer,
             };
             assert_eq!(answer, Answer::ok());
@@ -69,105 +69,108 @@ fn all_keys_are_served_at_any_door_without_placement() {
     }
 }
 
-fn strings(doors: &mut [Connection]) -> io::Result<()> {
+fn strings(servers: &mut [Connection]) -> io::Result<()> {
     for number in 0..200 {
         let (key, value) = (key(number), format!("value {number}"));
-        assert_eq!(doors[0].call(&["SET", &key, &value])?, Answer::ok());
-        assert_eq!(doors[1].call(&["GET", &key])?, Answer::bulk(&value));
+        assert_eq!(servers[0].call(&["SET", &key, &value])?, Answer::ok());
+        assert_eq!(servers[1].call(&["GET", &key])?, Answer::bulk(&value));
     }
     let some = ["MGET", "k150", "none", "k050", "k150"];
     let expected = ["value 150", "", "value 50", "value 150"].map(|text| match text {
         "" => Answer::Null,
         text => Answer::bulk(text),
     });
-    assert_eq!(doors[2].call(&some)?, Answer::Array(expected.to_vec()));
+    assert_eq!(servers[2].call(&some)?, Answer::Array(expected.to_vec()));
     let pairs = ["MSET", "m1", "1", "k001", "new", "m2", "2", "m1", "last"];
-    assert_eq!(doors[2].call(&pairs)?, Answer::ok());
-    assert_eq!(doors[0].call(&["GET", "m1"])?, Answer::bulk("last"));
+    assert_eq!(servers[2].call(&pairs)?, Answer::ok());
+    assert_eq!(servers[0].call(&["GET", "m1"])?, Answer::bulk("last"));
     assert_eq!(
-        doors[0].call(&["EXISTS", "m1", "m1", "none", "k100"])?,
+        servers[0].call(&["EXISTS", "m1", "m1", "none", "k100"])?,
         Answer::Integer(3)
     );
-    assert_eq!(doors[0].call(&["APPEND", "m2", "345"])?, Answer::Integer(4));
-    assert_eq!(doors[1].call(&["STRLEN", "m2"])?, Answer::Integer(4));
-    assert_eq!(doors[1].call(&["SET", "m2", "x", "NX"])?, Answer::Null);
-    assert_eq!(doors[1].call(&["SET", "m3", "x", "XX"])?, Answer::Null);
-    assert_eq!(doors[1].call(&["SETNX", "m3", "x"])?, Answer::Integer(1));
+    assert_eq!(
+        servers[0].call(&["APPEND", "m2", "345"])?,
+        Answer::Integer(4)
+    );
+    assert_eq!(servers[1].call(&["STRLEN", "m2"])?, Answer::Integer(4));
+    assert_eq!(servers[1].call(&["SET", "m2", "x", "NX"])?, Answer::Null);
+    assert_eq!(servers[1].call(&["SET", "m3", "x", "XX"])?, Answer::Null);
+    assert_eq!(servers[1].call(&["SETNX", "m3", "x"])?, Answer::Integer(1));
     let all = ["DEL", "m1", "m2", "m3", "m1", "none"];
-    assert_eq!(doors[2].call(&all)?, Answer::Integer(3));
+    assert_eq!(servers[2].call(&all)?, Answer::Integer(3));
     // A value of the greatest length, and one that does not fit behind it.
     let long = "v".repeat(8 << 20);
-    assert_eq!(doors[0].call(&["SET", "long", &long])?, Answer::ok());
+    assert_eq!(servers[0].call(&["SET", "long", &long])?, Answer::ok());
     assert_eq!(
-        doors[1].call(&["STRLEN", "long"])?,
+        servers[1].call(&["STRLEN", "long"])?,
         Answer::Integer(8 << 20)
     );
-    let refused = doors[1].call(&["APPEND", "long", "v"])?;
+    let refused = servers[1].call(&["APPEND", "long", "v"])?;
     assert!(
         refused.is_error("ERR string exceeds maximum allowed size"),
         "{refused:?}"
     );
-    assert_eq!(doors[1].call(&["DEL", "long"])?, Answer::Integer(1));
+    assert_eq!(servers[1].call(&["DEL", "long"])?, Answer::Integer(1));
     Ok(())
 }
 
-fn numbers(doors: &mut [Connection]) -> io::Result<()> {
+fn numbers(servers: &mut [Connection]) -> io::Result<()> {
     for round in 0..9 {
-        let sum = doors[round % 3].call(&["INCR", "number"])?;
+        let sum = servers[round % 3].call(&["INCR", "number"])?;
         assert_eq!(sum, Answer::Integer(round as i64 + 1));
     }
-    let door = &mut doors[0];
+    let server = &mut servers[0];
     assert_eq!(
-        door.call(&["DECRBY", "number", "20"])?,
+        server.call(&["DECRBY", "number", "20"])?,
         Answer::Integer(-11)
     );
-    assert_eq!(door.call(&["GET", "number"])?, Answer::bulk("-11"));
+    assert_eq!(server.call(&["GET", "number"])?, Answer::bulk("-11"));
     assert_eq!(
-        door.call(&["SET", "number", "9223372036854775807"])?,
+        server.call(&["SET", "number", "9223372036854775807"])?,
         Answer::ok()
     );
-    let over = door.call(&["INCR", "number"])?;
+    let over = server.call(&["INCR", "number"])?;
     assert!(
         over.is_error("ERR increment or decrement would overflow"),
         "{over:?}"
     );
-    assert_eq!(door.call(&["SET", "number", "ten"])?, Answer::ok());
-    let text = door.call(&["INCR", "number"])?;
+    assert_eq!(server.call(&["SET", "number", "ten"])?, Answer::ok());
+    let text = server.call(&["INCR", "number"])?;
     assert!(
         text.is_error("ERR value is not an integer or out of range"),
         "{text:?}"
     );
-    assert_eq!(door.call(&["DEL", "number"])?, Answer::Integer(1));
+    assert_eq!(server.call(&["DEL", "number"])?, Answer::Integer(1));
     Ok(())
 }
 
-fn times(door: &mut Connection) -> io::Result<()> {
-    assert_eq!(door.call(&["TTL", "t"])?, Answer::Integer(-2));
-    assert_eq!(door.call(&["EXPIRE", "t", "100"])?, Answer::Integer(0));
-    assert_eq!(door.call(&["SET", "t", "v"])?, Answer::ok());
-    assert_eq!(door.call(&["TTL", "t"])?, Answer::Integer(-1));
-    assert_eq!(door.call(&["PERSIST", "t"])?, Answer::Integer(0));
-    assert_eq!(door.call(&["EXPIRE", "t", "1000"])?, Answer::Integer(1));
-    let left = door.call(&["PTTL", "t"])?;
+fn times(server: &mut Connection) -> io::Result<()> {
+    assert_eq!(server.call(&["TTL", "t"])?, Answer::Integer(-2));
+    assert_eq!(server.call(&["EXPIRE", "t", "100"])?, Answer::Integer(0));
+    assert_eq!(server.call(&["SET", "t", "v"])?, Answer::ok());
+    assert_eq!(server.call(&["TTL", "t"])?, Answer::Integer(-1));
+    assert_eq!(server.call(&["PERSIST", "t"])?, Answer::Integer(0));
+    assert_eq!(server.call(&["EXPIRE", "t", "1000"])?, Answer::Integer(1));
+    let left = server.call(&["PTTL", "t"])?;
     assert!(
         matches!(left, Answer::Integer(900_000..=1_000_000)),
         "{left:?}"
     );
-    assert_eq!(door.call(&["SET", "t", "w", "KEEPTTL"])?, Answer::ok());
-    let left = door.call(&["TTL", "t"])?;
+    assert_eq!(server.call(&["SET", "t", "w", "KEEPTTL"])?, Answer::ok());
+    let left = server.call(&["TTL", "t"])?;
     assert!(matches!(left, Answer::Integer(900..=1_000)), "{left:?}");
-    assert_eq!(door.call(&["PERSIST", "t"])?, Answer::Integer(1));
-    assert_eq!(door.call(&["SET", "t", "x", "PX", "50"])?, Answer::ok());
-    while door.call(&["GET", "t"])? != Answer::Null {}
-    assert_eq!(door.call(&["EXISTS", "t"])?, Answer::Integer(0));
-    assert_eq!(door.call(&["SET", "t", "x"])?, Answer::ok());
-    assert_eq!(door.call(&["EXPIRE", "t", "-1"])?, Answer::Integer(1));
-    assert_eq!(door.call(&["GET", "t"])?, Answer::Null);
+    assert_eq!(server.call(&["PERSIST", "t"])?, Answer::Integer(1));
+    assert_eq!(server.call(&["SET", "t", "x", "PX", "50"])?, Answer::ok());
+    while server.call(&["GET", "t"])? != Answer::Null {}
+    assert_eq!(server.call(&["EXISTS", "t"])?, Answer::Integer(0));
+    assert_eq!(server.call(&["SET", "t", "x"])?, Answer::ok());
+    assert_eq!(server.call(&["EXPIRE", "t", "-1"])?, Answer::Integer(1));
+    assert_eq!(server.call(&["GET", "t"])?, Answer::Null);
     Ok(())
 }
 
-fn scans(doors: &mut [Connection]) -> io::Result<()> {
-    let page = |door: &mut Connection, words: &[&str]| match door.call(words)? {
+fn scans(servers: &mut [Connection]) -> io::Result<()> {
+    let page = |server: &mut Connection, words: &[&str]| match server.call(words)? {
         Answer::Array(parts) => match &parts[..] {
             [Answer::Bulk(cursor), Answer::Array(keys)] => {
                 Ok((String::from_utf8_lossy(cursor).into_owned(), keys.clone()))
@@ -178,7 +181,7 @@ fn scans(doors: &mut [Connection]) -> io::Result<()> {
     };
     let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
     loop {
-        let (next, keys) = page(&mut doors[0], &["SCAN", &cursor, "COUNT", "7"])?;
+        let (next, keys) = page(&mut servers[0], &["SCAN", &cursor, "COUNT", "7"])?;
         assert!(keys.len() <= 7, "{keys:?}");
         seen.extend(keys);
         cursor = next;
@@ -188,9 +191,9 @@ fn scans(doors: &mut [Connection]) -> io::Result<()> {
     }
     let expected: Vec<Answer> = (0..200).map(|number| Answer::bulk(key(number))).collect();
     assert_eq!(seen, expected);
-    assert_eq!(doors[1].call(&["DBSIZE"])?, Answer::Integer(200));
+    assert_eq!(servers[1].call(&["DBSIZE"])?, Answer::Integer(200));
     let (next, keys) = page(
-        &mut doors[1],
+        &mut servers[1],
         &["SCAN", "0", "MATCH", "k1[0-1]5", "COUNT", "1000"],
     )?;
     assert_eq!(
@@ -198,17 +201,17 @@ fn scans(doors: &mut [Connection]) -> io::Result<()> {
         ("0", vec![Answer::bulk("k105"), Answer::bulk("k115")])
     );
     // Any store goes on where another one has stopped.
-    let (given, _) = page(&mut doors[0], &["SCAN", "0"])?;
-    for door in doors.iter_mut() {
-        let (_, keys) = page(door, &["SCAN", &given, "COUNT", "1"])?;
+    let (given, _) = page(&mut servers[0], &["SCAN", "0"])?;
+    for server in servers.iter_mut() {
+        let (_, keys) = page(server, &["SCAN", &given, "COUNT", "1"])?;
         assert_eq!(keys, [Answer::bulk(key(10))]);
     }
-    let unknown = doors[1].call(&["SCAN", "12345"])?;
+    let unknown = servers[1].call(&["SCAN", "12345"])?;
     assert!(unknown.is_error("ERR unknown cursor"), "{unknown:?}");
     Ok(())
 }
 
-fn pipelines(door: &mut Connection) -> io::Result<()> {
+fn pipelines(server: &mut Connection) -> io::Result<()> {
     let mut bytes = Vec::new();
     let mut expected = Vec::new();
     for number in 0..300u32 {
@@ -228,26 +231,26 @@ fn pipelines(door: &mut Connection) -> io::Result<()> {
             expected.push(Answer::Error(told.to_owned()));
         }
     }
-    door.send(&bytes)?;
+    server.send(&bytes)?;
     for expected in expected {
-        assert_eq!(door.read()?, expected);
+        assert_eq!(server.read()?, expected);
     }
-    assert_eq!(door.call(&["DEL", "counted"])?, Answer::Integer(1));
+    assert_eq!(server.call(&["DEL", "counted"])?, Answer::Integer(1));
     Ok(())
 }
 
-fn telnet(door: &mut Connection) -> io::Result<()> {
-    door.send(b"set greeting \"hello \\x77orld\"\r\n\r\nget greeting\nDEL 'greeting'\r\n")?;
-    assert_eq!(door.read()?, Answer::ok());
-    assert_eq!(door.read()?, Answer::bulk("hello world"));
-    assert_eq!(door.read()?, Answer::Integer(1));
+fn telnet(server: &mut Connection) -> io::Result<()> {
+    server.send(b"set greeting \"hello \\x77orld\"\r\n\r\nget greeting\nDEL 'greeting'\r\n")?;
+    assert_eq!(server.read()?, Answer::ok());
+    assert_eq!(server.read()?, Answer::bulk("hello world"));
+    assert_eq!(server.read()?, Answer::Integer(1));
     Ok(())
 }
 
 /// A transaction counts as a whole, or, with keys of two regions, not at all.
-fn transactions(door: &mut Connection) -> io::Result<()> {
+fn transactions(server: &mut Connection) -> io::Result<()> {
     let queued = || Answer::Simple("QUEUED".to_owned());
-    door.send(
+    server.send(
         &[
             command(&[b"MULTI"]),
             command(&[b"INCR", b"k199x"]),
@@ -256,8 +259,8 @@ fn transactions(door: &mut Connection) -> io::Result<()> {
         ]
         .concat(),
     )?;
-    door.send(b"MULTI\r\nINCR k199x\r\nDISCARD\r\nGET k199x\r\n")?;
-    door.send(b"MULTI\r\nDEL k199x\r\nINCR k000x\r\nEXEC\r\nEXISTS k199x k000x\r\n")?;
+    server.send(b"MULTI\r\nINCR k199x\r\nDISCARD\r\nGET k199x\r\n")?;
+    server.send(b"MULTI\r\nDEL k199x\r\nINCR k000x\r\nEXEC\r\nEXISTS k199x k000x\r\n")?;
     let done = Answer::Array(vec![Answer::Integer(1), Answer::Integer(2)]);
     for expected in [
         Answer::ok(),
@@ -272,19 +275,30 @@ fn transactions(door: &mut Connection) -> io::Result<()> {
         queued(),
         queued(),
     ] {
-        assert_eq!(door.read()?, expected);
+        assert_eq!(server.read()?, expected);
     }
-    let apart = door.read()?;
-    assert!(apart.is_error("CROSSSLOT nothing was done: "), "{apart:?}");
-    assert_eq!(door.read()?, Answer::Integer(1));
-    assert_eq!(door.call(&["GETDEL", "k199x"])?, Answer::bulk("10"));
+    let of_two_regions = Answer::Array(vec![Answer::Integer(1), Answer::Integer(1)]);
+    assert_eq!(server.read()?, of_two_regions);
+    assert_eq!(server.read()?, Answer::Integer(1));
+    assert_eq!(
+        server.call(&["MSETNX", "k199x", "2", "k000x", "2"])?,
+        Answer::Integer(0)
+    );
+    assert_eq!(
+        server.call(&["EXPIRE", "k000x", "1000"])?,
+        Answer::Integer(1)
+    );
+    assert_eq!(server.call(&["RENAME", "k000x", "k199x"])?, Answer::ok());
+    assert_eq!(server.call(&["PERSIST", "k199x"])?, Answer::Integer(1));
+    assert_eq!(server.call(&["GET", "k000x"])?, Answer::Null);
+    assert_eq!(server.call(&["GETDEL", "k199x"])?, Answer::bulk("1"));
     Ok(())
 }
 
 /// Whoever writes between `WATCH` and `EXEC` wins, also if it only touches the expiry.
-fn watches(doors: &mut [Connection]) -> io::Result<()> {
-    let [first, second, ..] = doors else {
-        return Err(io::Error::other("two doors"));
+fn watches(servers: &mut [Connection]) -> io::Result<()> {
+    let [first, second, ..] = servers else {
+        return Err(io::Error::other("two servers"));
     };
     for (meanwhile, done) in [
         (&["GET", "w"][..], true),
@@ -309,19 +323,19 @@ fn watches(doors: &mut [Connection]) -> io::Result<()> {
     Ok(())
 }
 
-fn newer_protocol(door: &mut Connection) -> io::Result<()> {
-    door.send(&command(&[b"GET", b"none"]))?;
-    door.send(&command(&[b"HELLO", b"3", b"SETNAME", b"test"]))?;
-    door.send(&command(&[b"GET", b"none"]))?;
-    assert_eq!(door.read()?, Answer::Null);
-    let Answer::Array(about) = door.read()? else {
+fn newer_protocol(server: &mut Connection) -> io::Result<()> {
+    server.send(&command(&[b"GET", b"none"]))?;
+    server.send(&command(&[b"HELLO", b"3", b"SETNAME", b"test"]))?;
+    server.send(&command(&[b"GET", b"none"]))?;
+    assert_eq!(server.read()?, Answer::Null);
+    let Answer::Array(about) = server.read()? else {
         return Err(io::Error::other("HELLO answers with a map"));
     };
     let at = about.iter().position(|it| *it == Answer::bulk("proto"));
     assert_eq!(at.map(|at| &about[at + 1]), Some(&Answer::Integer(3)));
-    assert_eq!(door.read()?, Answer::Null);
-    assert_eq!(door.call(&["CLIENT", "GETNAME"])?, Answer::bulk("test"));
-    let Answer::Bulk(info) = door.call(&["INFO", "server"])? else {
+    assert_eq!(server.read()?, Answer::Null);
+    assert_eq!(server.call(&["CLIENT", "GETNAME"])?, Answer::bulk("test"));
+    let Answer::Bulk(info) = server.call(&["INFO", "server"])? else {
         return Err(io::Error::other("INFO answers with text"));
     };
     let info = String::from_utf8_lossy(&info);
@@ -385,35 +399,35 @@ fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// A store dies while another one's door is asked: every answer says what became of the command,
+/// A store dies while another one's server is asked: every answer says what became of the command,
 /// the order holds, and the connection goes on (K7).
 #[test]
-fn a_door_tells_what_it_does_not_know_and_stays_open() {
+fn a_server_tells_what_it_does_not_know_and_stays_open() {
     let mut cluster = cluster();
-    let mut door = Connection::open(&cluster.resp()[0]).expect("a door");
+    let mut server = Connection::open(&cluster.resp()[0]).expect("a server");
     let (mut told, mut undetermined) = (BTreeSet::new(), 0);
-    let mut go = |door: &mut Connection, rounds: usize| {
+    let mut go = |server: &mut Connection, rounds: usize| {
         for _ in 0..rounds {
             let mut bytes = command(&[b"INCR", b"counter"]);
             bytes.extend_from_slice(&command(&[b"PING", b"behind"]));
-            door.send(&bytes).expect("open");
-            match door.read().expect("open") {
+            server.send(&bytes).expect("open");
+            match server.read().expect("open") {
                 Answer::Integer(sum) => assert!(told.insert(sum), "{sum} was told twice"),
                 Answer::Error(text) if text.starts_with("UNDETERMINED ") => undetermined += 1,
                 Answer::Error(text) => assert!(text.starts_with("TRYAGAIN "), "{text}"),
                 other => panic!("{other:?}"),
             }
-            assert_eq!(door.read().expect("open"), Answer::bulk("behind"));
+            assert_eq!(server.read().expect("open"), Answer::bulk("behind"));
         }
     };
     for victim in [1, 2, 1] {
-        go(&mut door, 30);
+        go(&mut server, 30);
         cluster.kill(Node::Store(victim)).expect("killed");
-        go(&mut door, 30);
+        go(&mut server, 30);
         cluster.start(Node::Store(victim)).expect("started");
     }
     let sum = loop {
-        match door.call(&["GET", "counter"]).expect("open") {
+        match server.call(&["GET", "counter"]).expect("open") {
             Answer::Bulk(sum) => break String::from_utf8_lossy(&sum).parse::<i64>(),
             other => assert!(other.is_error("TRYAGAIN "), "{other:?}"),
         }

@@ -1,4 +1,4 @@
-//! `tikv_python` 0.1.1, a client in pure Python, as it comes from PyPI.
+//! `tikv_python` 0.1.1, a client in pure Python, and the wheel `tikv-client` 0.0.4, as they come from PyPI.
 
 use std::process::Command;
 
@@ -6,23 +6,32 @@ use super::{PYTHON, cluster, skip};
 
 #[test]
 fn its_calls_work_over_many_regions() {
+    run("tikv_python==0.1.1", "tikv", "tikv_python.py");
+}
+
+#[test]
+fn transactions_of_the_wheel_work_over_many_regions() {
+    run("tikv-client==0.0.4", "tikv_client", "tikv_wheel.py");
+}
+
+fn run(package: &str, module: &str, script: &str) {
     let python = std::env::var(PYTHON).unwrap_or_else(|_| "python3".to_owned());
     let probe = Command::new(&python)
-        .args(["-c", "from tikv import RawClient, AsyncRawClient"])
+        .args(["-c", &format!("from {module} import RawClient")])
         .output();
     match probe {
         Ok(output) if output.status.success() => {}
         Ok(_) => {
             let how = format!(
-                "{python} has no tikv_python; python3 -m venv DIR && DIR/bin/pip install \
-                 tikv_python==0.1.1, and {PYTHON}=DIR/bin/python"
+                "{python} has no {module}; python3 -m venv DIR && DIR/bin/pip install \
+                 {package}, and {PYTHON}=DIR/bin/python"
             );
-            return skip("tikv_python", &how);
+            return skip(package, &how);
         }
-        Err(error) => return skip("tikv_python", &format!("{python}: {error}")),
+        Err(error) => return skip(package, &format!("{python}: {error}")),
     }
     let cluster = cluster();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/tikv_python.py");
+    let script = format!("{}/tests/foreign/{script}", env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(&python)
         .arg(script)
         .args(cluster.placements())

@@ -7,15 +7,23 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
-use tinykv_client::{BatchError, Error, RawClient, Scan};
+use tinykv_client::{BatchError, Error, RawClient, Scan, TransactionClient, TransactionError};
 use tokio::time::{Instant, sleep_until};
 
 use super::keys::{Keys, PREFIX_END, key, random};
-use super::measure::Measured;
+use super::measure::{Measured, kind, kind_of_transaction};
 use super::workload::{Operation, Workload};
 
 /// Values are cut out of so many random bytes beside their own length.
 const POOL_BYTES: usize = 1 << 20;
+
+/// What callers share who have the same connections.
+#[derive(Clone, Debug)]
+pub(super) struct Clients {
+    pub(super) plain: RawClient,
+    /// Only where the workload makes transactions.
+    pub(super) transactions: Option<TransactionClient>,
+}
 
 /// A load under way; all callers share it.
 #[derive(Debug)]
@@ -86,7 +94,7 @@ impl Pace {
 
 impl Load {
     /// Asks until the time is over.
-    pub(super) async fn call(&self, client: &RawClient, caller: usize, end: Instant) {
+    pub(super) async fn call(&self, clients: &Clients, caller: usize, end: Instant) {
         let mut random = random(caller + 1);
         loop {
             let begun = self.pace.next().await;
@@ -94,12 +102,21 @@ impl Load {
                 return;
             }
             let operation = self.workload.operation(random.random_range(0..100));
-            let done = self.perform(client, operation, &mut random).await;
+            let done = match &clients.transactions {
+                None => {
+                    let done = self.perform(&clients.plain, operation, &mut random).await;
+                    done.map_err(|error| kind(&error))
+                }
+                Some(client) => {
+                    let done = self.transact(client, operation, &mut random).await;
+                    done.map_err(|error| kind_of_transaction(&error))
+                }
+            };
             let took = begun.elapsed();
             let mut measured = self.measured.lock();
             match done {
                 Ok(()) => measured.succeeded(operation, took),
-                Err(error) => measured.failed(&error),
+                Err(kind) => measured.failed(kind),
             }
         }
     }
@@ -148,8 +165,34 @@ impl Load {
             Operation::Increment => {
                 client.increment(key(chosen), 1).await?;
             }
+            Operation::Commit | Operation::Exchange => {
+                unreachable!("clients of transactions do that")
+            }
         }
         Ok(())
+    }
+
+    async fn transact(
+        &self,
+        client: &TransactionClient,
+        operation: Operation,
+        random: &mut SmallRng,
+    ) -> Result<(), TransactionError> {
+        let keys = [(); 2].map(|()| key(self.keys.choose(random)));
+        let value = self.values.choose(random);
+        let done = client.transaction(async |transaction| {
+            let [one, other] = &keys;
+            if operation == Operation::Commit {
+                transaction.put(one.clone(), value.clone());
+                return Ok(());
+            }
+            let found = (transaction.get(one.clone()), transaction.get(other.clone()));
+            let (first, second) = tokio::try_join!(found.0, found.1)?;
+            transaction.put(one.clone(), second.unwrap_or_else(|| value.clone()));
+            transaction.put(other.clone(), first.unwrap_or_else(|| value.clone()));
+            Ok(())
+        });
+        Box::pin(done).await
     }
 
     fn batch<T>(&self, random: &mut SmallRng, item: impl Fn(&mut SmallRng, Bytes) -> T) -> Vec<T> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use tinykv_client::{Error, Reason};
+use tinykv_client::{Error, Reason, TransactionError};
 
 use super::workload::Operation;
 
@@ -45,8 +45,8 @@ impl Measured {
         histogram.record(micros).expect("it grows as it needs");
     }
 
-    pub(super) fn failed(&mut self, error: &Error) {
-        *self.errors.entry(kind(error)).or_default() += 1;
+    pub(super) fn failed(&mut self, kind: &'static str) {
+        *self.errors.entry(kind).or_default() += 1;
     }
 
     pub(super) fn add(&mut self, other: Measured) {
@@ -96,7 +96,17 @@ impl Measured {
 }
 
 /// The kind of an error, for programs.
-fn kind(error: &Error) -> &'static str {
+pub(super) fn kind_of_transaction(error: &TransactionError) -> &'static str {
+    match error {
+        TransactionError::Call(error) => kind(error),
+        TransactionError::WriteConflict { .. } => "conflict",
+        TransactionError::Locked { .. } => "locked",
+        _ => "refused",
+    }
+}
+
+/// The kind of an error, for programs.
+pub(super) fn kind(error: &Error) -> &'static str {
     let Error::DefinitelyNot { reason, .. } = error else {
         return "undetermined";
     };

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_client::{Options, RawClient};
+use tinykv_client::{Options, RawClient, TransactionClient};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -25,7 +25,7 @@ use crate::command::{Failure, Global};
 use crate::output;
 
 use keys::{Distribution, Keys, PREFIX, PREFIX_END, key};
-use load::{Load, Pace, Values};
+use load::{Clients, Load, Pace, Values};
 use measure::Measured;
 use report::Report;
 use workload::Workload;
@@ -80,31 +80,49 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let options = Options {
-            deadline: global.call_timeout(),
-        };
-        let clients: Vec<RawClient> = (0..self.connections.get())
-            .map(|_| RawClient::new(&global.placement, options.clone()))
-            .collect();
+        let mut clients = Vec::new();
+        for _ in 0..self.connections.get() {
+            clients.push(self.connect(global).await?);
+        }
         let values = Values::new(self.value_size as usize);
         let outcome = tokio::select! {
             outcome = self.measure(global, &clients, values) => outcome,
             _ = tokio::signal::ctrl_c() => Err(Failure::Refused("interrupted".to_owned())),
         };
         if !self.keep {
-            empty(&clients[0]).await?;
+            empty(&clients[0].plain).await?;
+            if let Some(transactions) = &clients[0].transactions {
+                transactions.destroy_range(PREFIX, PREFIX_END).await?;
+            }
         }
         outcome?.print(global.output());
         Ok(())
     }
 
+    async fn connect(&self, global: &Global) -> Result<Clients, Failure> {
+        let deadline = global.call_timeout();
+        let options = global.transaction_options();
+        let transactions = TransactionClient::connect(&global.placement, options);
+        Ok(Clients {
+            plain: RawClient::new_with(
+                &global.placement,
+                Options { deadline },
+                global.credentials.clone(),
+            ),
+            transactions: match self.workload.transacts() {
+                true => Some(transactions.await?),
+                false => None,
+            },
+        })
+    }
+
     async fn measure(
         &self,
         global: &Global,
-        clients: &[RawClient],
+        clients: &[Clients],
         values: Values,
     ) -> Result<Report, Failure> {
-        self.fill(&clients[0], &values).await?;
+        self.fill(&clients[0].plain, &values).await?;
         let distribution = self.distribution;
         let distribution = distribution.unwrap_or_else(|| self.workload.distribution());
         let load = Arc::new(Load {

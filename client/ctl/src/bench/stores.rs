@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::Serialize;
 use tinykv_client::Address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::status::{Store, overview};
@@ -31,7 +30,7 @@ pub(super) async fn taken(global: &Global) -> Result<Vec<Taken>, Failure> {
     let stores = overview(&global.link()).await?.stores;
     let mut taken = Vec::new();
     for store in stores {
-        taken.extend(ask(store).await);
+        taken.extend(ask(store, global).await);
     }
     Ok(taken)
 }
@@ -49,8 +48,8 @@ pub(super) fn since(before: &[Taken], now: Vec<Taken>) -> Vec<Taken> {
     taken
 }
 
-async fn ask(store: Store) -> Option<Taken> {
-    let figures = timeout(ANSWER_TIME_MAX, figures(&store.address)).await;
+async fn ask(store: Store, global: &Global) -> Option<Taken> {
+    let figures = timeout(ANSWER_TIME_MAX, figures(&store.address, global)).await;
     let figures = figures.ok()?.ok()?;
     Some(Taken {
         cpu_seconds: value(&figures, "process_cpu_seconds_total")?,
@@ -61,10 +60,15 @@ async fn ask(store: Store) -> Option<Taken> {
 }
 
 /// The page `/metrics` of a store.
-async fn figures(address: &str) -> std::io::Result<String> {
+async fn figures(address: &str, global: &Global) -> std::io::Result<String> {
     let address: Address = address.parse().map_err(std::io::Error::other)?;
-    let mut stream = TcpStream::connect(address.as_str()).await?;
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    let mut stream = global.credentials.open(address.as_str()).await?;
+    let login = global
+        .credentials
+        .authorization()
+        .map(|it| format!("Authorization: {it}\r\n"));
+    let login = login.unwrap_or_default();
+    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n{login}\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut page = String::new();
     stream.read_to_string(&mut page).await?;

@@ -21,6 +21,10 @@ pub(crate) enum Workload {
     Cas,
     /// Add to numbers
     Incr,
+    /// Write keys by transactions
+    Txn,
+    /// Exchange the values of two keys by transactions
+    Exchange,
     /// Half reads, half updates: sessions
     YcsbA,
     /// 95 % reads, 5 % updates: tags of photos
@@ -47,6 +51,8 @@ pub(crate) enum Operation {
     BatchGet,
     Cas,
     Increment,
+    Commit,
+    Exchange,
 }
 
 impl fmt::Display for Operation {
@@ -61,6 +67,8 @@ impl fmt::Display for Operation {
             Operation::BatchGet => "batch-get",
             Operation::Cas => "cas",
             Operation::Increment => "increment",
+            Operation::Commit => "commit",
+            Operation::Exchange => "exchange",
         })
     }
 }
@@ -76,6 +84,8 @@ impl Workload {
             Workload::BatchGet => &[(100, Operation::BatchGet)],
             Workload::Cas => &[(100, Operation::Cas)],
             Workload::Incr => &[(100, Operation::Increment)],
+            Workload::Txn => &[(100, Operation::Commit)],
+            Workload::Exchange => &[(100, Operation::Exchange)],
             Workload::YcsbA => &[(50, Operation::Read), (50, Operation::Update)],
             Workload::YcsbB => &[(95, Operation::Read), (5, Operation::Update)],
             Workload::YcsbD => &[(95, Operation::Read), (5, Operation::Insert)],
@@ -110,7 +120,12 @@ impl Workload {
 
     /// Whether its keys have to be there before it begins.
     pub(super) fn needs_keys(self) -> bool {
-        !matches!(self, Workload::Put | Workload::BatchPut | Workload::Incr)
+        !matches!(self, Workload::Put | Workload::BatchPut | Workload::Incr) && !self.transacts()
+    }
+
+    /// Whether it writes the keys of transactions, which are others.
+    pub(super) fn transacts(self) -> bool {
+        matches!(self, Workload::Txn | Workload::Exchange)
     }
 }
 

@@ -184,7 +184,11 @@ async fn ask(global: &Global, address: &str, region: u64) -> Result<CheckRegionR
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(unreachable)?
         .connect_timeout(CONNECT_TIME);
-    let channel = endpoint.connect().await.map_err(unreachable)?;
+    let channel = global
+        .credentials
+        .connect(endpoint)
+        .await
+        .map_err(unreachable)?;
     let mut request = Request::new(CheckRegionRequest { region_id: region });
     request.set_timeout(global.timeout.unwrap_or(REGION_TIME));
     let answer = CheckClient::new(channel).check_region(request).await;

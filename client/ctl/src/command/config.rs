@@ -4,7 +4,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use tinykv_proto::placement::ConfigureRequest;
 
-use crate::output::{self, Output};
+use crate::output;
 
 use super::{Failure, Global};
 
@@ -52,10 +52,7 @@ impl ConfigCommand {
         });
         let settings: Vec<Setting> = settings.collect();
         match settings.iter().find(|setting| setting.name == request.name) {
-            Some(set) => match global.output() {
-                Output::Json => output::json(set),
-                Output::Table => output::line(&format!("{} is {}", set.name, set.value)),
-            },
+            Some(set) => global.show(set, &format!("{} is {}", set.name, set.value)),
             None => output::list(
                 global.output(),
                 &settings,

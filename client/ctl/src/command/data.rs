@@ -9,7 +9,7 @@ use serde_json::json;
 use tinykv_client::walk::Direction;
 use tinykv_client::{Condition, Options, PutOptions, RawClient, Scan as ScanRequest};
 
-use crate::output::{self, JsonArray, Output};
+use crate::output::{self, JsonArray};
 use crate::records::{self, WrittenRecord};
 use crate::text::Format;
 
@@ -116,11 +116,7 @@ pub(crate) struct Get {
 
 impl Get {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let keys: Vec<Bytes> = self
-            .keys
-            .iter()
-            .map(|text| global.key(text))
-            .collect::<Result<_, _>>()?;
+        let keys = global.keys(&self.keys)?;
         let client = connect(global);
         let mut found = 0u64;
         let mut missing = 0u64;
@@ -199,11 +195,7 @@ impl Del {
             global.answer(&json!({ "deleted": count }), &count.to_string());
             return Ok(());
         }
-        let keys: Vec<Bytes> = self
-            .keys
-            .iter()
-            .map(|text| global.key(text))
-            .collect::<Result<_, _>>()?;
+        let keys = global.keys(&self.keys)?;
         let client = connect(global);
         let count = client.remove(keys).await?;
         global.answer(&json!({ "deleted": count }), &count.to_string());
@@ -292,19 +284,14 @@ impl Checksum {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let sum = connect(global).checksum(lower, upper).await?;
-        let crc64_xor = format!("{:016x}", sum.crc64_xor);
-        match global.output() {
-            Output::Json => output::json(&Sum {
-                crc64_xor,
-                keys: sum.keys,
-                bytes: sum.bytes,
-            }),
-            Output::Table => output::line(&format!(
-                "{crc64_xor} over {} keys, {}",
-                sum.keys,
-                output::size(sum.bytes)
-            )),
-        }
+        let sum = Sum {
+            crc64_xor: format!("{:016x}", sum.crc64_xor),
+            keys: sum.keys,
+            bytes: sum.bytes,
+        };
+        let size = output::size(sum.bytes);
+        let sentence = format!("{} over {} keys, {size}", sum.crc64_xor, sum.keys);
+        global.show(&sum, &sentence);
         Ok(())
     }
 }
@@ -354,11 +341,11 @@ pub(super) fn connect(global: &Global) -> RawClient {
     let options = Options {
         deadline: global.call_timeout(),
     };
-    RawClient::new(&global.placement, options)
+    RawClient::new_with(&global.placement, options, global.credentials.clone())
 }
 
 /// A line of `scan`: readable, it is one of a TSV file that `import` reads.
-fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+pub(super) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     match (format, value) {
         (Format::Escaped, Some(value)) => records::write_line(&mut line, key, value),

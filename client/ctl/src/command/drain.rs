@@ -5,11 +5,9 @@
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
-use tinykv_proto::placement::{DrainRequest, DrainResponse, Leaving};
+use tinykv_proto::placement::{DrainRequest, Leaving};
 
-use crate::output::{self, Output};
-
-use super::watch::{Stage, blocked, watch};
+use super::watch::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `store drain`.
@@ -52,27 +50,18 @@ impl Drain {
         if self.wait {
             let not_yet = format!("store {id} has not left");
             let look = async || ask(&link, id, Leaving::Look).await;
-            progress = watch(
-                global,
-                &not_yet,
-                "store list",
-                progress,
-                Progress::stage,
-                look,
-            )
-            .await?;
+            let stage = Progress::stage;
+            progress = watch(global, &not_yet, "store list", progress, stage, look).await?;
         }
-        match global.output() {
-            Output::Json => output::json(&progress),
-            Output::Table => output::line(&match progress.state.as_str() {
-                "tombstone" => format!("store {} has left the cluster", self.id),
-                _ => format!(
-                    "store {} is being drained: {}; see `store list`",
-                    self.id,
-                    progress.left()
-                ),
-            }),
-        }
+        let sentence = match progress.state.as_str() {
+            "tombstone" => format!("store {} has left the cluster", self.id),
+            _ => format!(
+                "store {} is being drained: {}; see `store list`",
+                self.id,
+                progress.left()
+            ),
+        };
+        global.show(&progress, &sentence);
         Ok(())
     }
 }
@@ -80,32 +69,16 @@ impl Drain {
 impl CancelDrain {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let progress = ask(&global.link(), self.id, Leaving::End).await?;
-        match global.output() {
-            Output::Json => output::json(&progress),
-            Output::Table => output::line(&format!(
-                "store {} stays in the cluster with {} regions, {} of them as leader",
-                self.id, progress.regions, progress.leaders
-            )),
-        }
+        let sentence = format!(
+            "store {} stays in the cluster with {} regions, {} of them as leader",
+            self.id, progress.regions, progress.leaders
+        );
+        global.show(&progress, &sentence);
         Ok(())
     }
 }
 
 impl Progress {
-    fn of(id: u64, answer: DrainResponse) -> Progress {
-        Progress {
-            id,
-            state: answer.state,
-            is_leaving: answer.is_leaving,
-            regions: answer.regions,
-            leaders: answer.leaders,
-            moving: answer.moving,
-            moved: answer.moved,
-            remaining_ms: answer.remaining_ms,
-            blocked_by: answer.blocked_by,
-        }
-    }
-
     /// "12 regions left (3 as leader, 4 being moved); about 20 s remaining".
     fn left(&self) -> String {
         if self.regions == 0 {
@@ -135,8 +108,7 @@ impl Progress {
             );
             return Stage::CalledOff(sentence);
         }
-        let left = std::iter::once(self.left());
-        Stage::UnderWay(left.chain(blocked(&self.blocked_by)).collect())
+        Stage::blocked(self.left(), &self.blocked_by)
     }
 }
 
@@ -147,5 +119,15 @@ async fn ask(link: &Link, id: u64, leaving: Leaving) -> Result<Progress, Failure
         leaving: leaving.into(),
     };
     let answer = link.call_until_answered(request).await?;
-    Ok(Progress::of(id, answer))
+    Ok(Progress {
+        id,
+        state: answer.state,
+        is_leaving: answer.is_leaving,
+        regions: answer.regions,
+        leaders: answer.leaders,
+        moving: answer.moving,
+        moved: answer.moved,
+        remaining_ms: answer.remaining_ms,
+        blocked_by: answer.blocked_by,
+    })
 }

@@ -2,11 +2,9 @@
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
-use tinykv_proto::placement::{EvictLeadersRequest, EvictLeadersResponse, Eviction};
+use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
 
-use crate::output::{self, Output};
-
-use super::watch::{Stage, blocked, watch};
+use super::watch::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `store evict-leader`.
@@ -44,20 +42,10 @@ impl EvictLeader {
         if self.wait {
             let not_yet = format!("store {id} still leads regions");
             let look = async || ask(&link, id, Eviction::Look).await;
-            progress = watch(
-                global,
-                &not_yet,
-                "store list",
-                progress,
-                Progress::stage,
-                look,
-            )
-            .await?;
+            let stage = Progress::stage;
+            progress = watch(global, &not_yet, "store list", progress, stage, look).await?;
         }
-        match global.output() {
-            Output::Json => output::json(&progress),
-            Output::Table => output::line(&progress.left()),
-        }
+        global.show(&progress, &progress.left());
         Ok(())
     }
 }
@@ -65,24 +53,15 @@ impl EvictLeader {
 impl CancelEvictLeader {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let progress = ask(&global.link(), self.id, Eviction::End).await?;
-        match global.output() {
-            Output::Json => output::json(&progress),
-            Output::Table => output::line(&format!("store {} may lead regions again", self.id)),
-        }
+        global.show(
+            &progress,
+            &format!("store {} may lead regions again", self.id),
+        );
         Ok(())
     }
 }
 
 impl Progress {
-    fn of(id: u64, answer: EvictLeadersResponse) -> Progress {
-        Progress {
-            id,
-            is_evicted: answer.is_evicted,
-            leaders: answer.leaders,
-            blocked_by: answer.blocked_by,
-        }
-    }
-
     fn left(&self) -> String {
         match self.leaders {
             0 => format!("store {} leads no regions", self.id),
@@ -96,10 +75,7 @@ impl Progress {
         }
         match self.leaders {
             0 => Stage::Done,
-            _ => {
-                let left = std::iter::once(self.left());
-                Stage::UnderWay(left.chain(blocked(&self.blocked_by)).collect())
-            }
+            _ => Stage::blocked(self.left(), &self.blocked_by),
         }
     }
 }
@@ -111,5 +87,10 @@ async fn ask(link: &Link, id: u64, eviction: Eviction) -> Result<Progress, Failu
         eviction: eviction.into(),
     };
     let answer = link.call_until_answered(request).await?;
-    Ok(Progress::of(id, answer))
+    Ok(Progress {
+        id,
+        is_evicted: answer.is_evicted,
+        leaders: answer.leaders,
+        blocked_by: answer.blocked_by,
+    })
 }

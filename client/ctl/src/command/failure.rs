@@ -3,7 +3,7 @@
 use std::fmt;
 
 use tinykv_client::placement::CallError;
-use tinykv_client::{BatchError, Error, RangeError};
+use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
 
 /// Why a command did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,15 +23,21 @@ impl Failure {
             Failure::Unreachable(_) => 2,
         }
     }
-}
 
-impl Failure {
     /// With one more sentence.
     pub(crate) fn and(self, sentence: &str) -> Failure {
         match self {
             Failure::Refused(first) => Failure::Refused(format!("{first}\n{sentence}")),
             Failure::Unreachable(first) => Failure::Unreachable(format!("{first}\n{sentence}")),
             Failure::Quiet => Failure::Quiet,
+        }
+    }
+
+    /// A call that failed: in the end the cluster may be unreachable, or it refuses.
+    fn of_call(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
+        match is_unreachable {
+            true => Failure::Unreachable(error.to_string()),
+            false => Failure::Refused(error.to_string()),
         }
     }
 }
@@ -47,10 +53,15 @@ impl fmt::Display for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        if error.is_unreachable() || error.is_undetermined() {
-            Failure::Unreachable(error.to_string())
-        } else {
-            Failure::Refused(error.to_string())
+        Failure::of_call(error.is_unreachable() || error.is_undetermined(), &error)
+    }
+}
+
+impl From<TransactionError> for Failure {
+    fn from(error: TransactionError) -> Failure {
+        match error {
+            TransactionError::Call(error) => error.into(),
+            error => Failure::Refused(error.to_string()),
         }
     }
 }
@@ -67,7 +78,9 @@ impl From<CallError> for Failure {
             CallError::NoLeader { .. } | CallError::NoAnswer { .. } => {
                 Failure::Unreachable(error.to_string())
             }
-            CallError::Refused { message, .. } => Failure::Refused(message),
+            CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
+                Failure::Refused(message)
+            }
             CallError::Unsupported | CallError::OtherCluster { .. } => {
                 Failure::Refused(error.to_string())
             }
@@ -77,20 +90,19 @@ impl From<CallError> for Failure {
 
 impl From<BatchError> for Failure {
     fn from(error: BatchError) -> Failure {
-        if error.is_unreachable() || error.is_undetermined() {
-            Failure::Unreachable(error.to_string())
-        } else {
-            Failure::Refused(error.to_string())
-        }
+        Failure::of_call(error.is_unreachable() || error.is_undetermined(), &error)
     }
 }
 
 impl From<RangeError> for Failure {
     fn from(error: RangeError) -> Failure {
-        if error.error.is_unreachable() || error.error.is_undetermined() {
-            Failure::Unreachable(error.to_string())
-        } else {
-            Failure::Refused(error.to_string())
-        }
+        let call = &error.error;
+        Failure::of_call(call.is_unreachable() || call.is_undetermined(), &error)
+    }
+}
+
+impl From<TlsError> for Failure {
+    fn from(error: TlsError) -> Failure {
+        Failure::Refused(error.to_string())
     }
 }

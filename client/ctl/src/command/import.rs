@@ -26,7 +26,6 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use tinykv_client::{BatchError, RawClient};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use self::check::Checked;
@@ -40,6 +39,7 @@ use super::progress::{Moved, Progress, records};
 use super::{Failure, Global, data};
 use crate::output::{self, Output};
 use crate::records::{Moment, Record};
+use crate::signals::Signals;
 
 /// How often undetermined records are sent again. Each attempt may take the time of a call.
 const RESENDS_MAX: usize = 8;
@@ -128,7 +128,7 @@ impl Import {
             account,
             end: None,
         };
-        import.drive(batches).await;
+        import.drive(batches, Signals::listen()?).await;
         let took = import.progress.finish();
         import.account.print(global.output(), took);
         let failure = match import.end {
@@ -156,12 +156,10 @@ struct Running {
 impl Running {
     /// Reads and writes to the end of the input, or until something ends it; returns when nothing
     /// is under way any more.
-    async fn drive(&mut self, mut batches: mpsc::Receiver<Told>) {
+    async fn drive(&mut self, mut batches: mpsc::Receiver<Told>, mut signals: Signals) {
         let mut under_way = FuturesUnordered::new();
         let mut next: Option<Batch> = None;
         let mut more = true;
-        let interrupt = interrupted();
-        tokio::pin!(interrupt);
         loop {
             if self.end.is_some() {
                 next = None;
@@ -194,7 +192,7 @@ impl Running {
                     Some(Told::Layout(_)) => {}
                     None => more = false,
                 },
-                () = &mut interrupt, if more => {
+                () = signals.next(), if more => {
                     self.end_with(Failure::Refused("interrupted".to_owned()));
                 }
             }
@@ -213,21 +211,6 @@ impl Running {
     /// The first reason is printed.
     fn end_with(&mut self, failure: Failure) {
         self.end.get_or_insert(failure);
-    }
-}
-
-/// Ctrl-C, the end of the terminal, or `kill`.
-async fn interrupted() {
-    let wait = async |kind| match signal(kind) {
-        Ok(mut signal) => {
-            signal.recv().await;
-        }
-        Err(_unavailable) => std::future::pending().await,
-    };
-    tokio::select! {
-        () = wait(SignalKind::interrupt()) => {}
-        () = wait(SignalKind::terminate()) => {}
-        () = wait(SignalKind::hangup()) => {}
     }
 }
 

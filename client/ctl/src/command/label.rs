@@ -4,8 +4,6 @@ use serde::Serialize;
 use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::LabelStoreRequest;
 
-use crate::output::{self, Output};
-
 use super::{Failure, Global};
 
 /// Flags of `store label`.
@@ -56,16 +54,11 @@ impl Label {
                 .map(|label| format!("{}={}", label.key, label.value))
                 .collect(),
         };
-        match global.output() {
-            Output::Json => output::json(&labelled),
-            Output::Table if labelled.labels.is_empty() => {
-                output::line(&format!("store {} has no labels", self.id));
-            }
-            Output::Table => {
-                let labels = labelled.labels.join(",");
-                output::line(&format!("store {} has the labels {labels}", self.id));
-            }
-        }
+        let sentence = match &labelled.labels[..] {
+            [] => format!("store {} has no labels", self.id),
+            labels => format!("store {} has the labels {}", self.id, labels.join(",")),
+        };
+        global.show(&labelled, &sentence);
         Ok(())
     }
 }

@@ -139,12 +139,10 @@ impl Remove {
             let look = async || change(&link, None).await;
             seats = watch(global, &not_yet, "member list", seats, stage, look).await?;
         }
-        match global.output() {
-            Output::Json => output::json(&seats),
-            Output::Table => output::line(&format!(
-                "{name} is removed; its process ends by itself, its data directory may be deleted"
-            )),
-        }
+        let sentence = format!(
+            "{name} is removed; its process ends by itself, its data directory may be deleted"
+        );
+        global.show(&seats, &sentence);
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 //! The command line: what can be typed, and where it goes.
 
+mod auth;
+mod cert;
 mod check;
 mod completion;
 mod config;
@@ -8,6 +10,7 @@ mod drain;
 mod evict;
 mod export;
 mod failure;
+mod grant;
 mod import;
 mod keep;
 mod label;
@@ -16,13 +19,17 @@ mod member;
 mod membership;
 mod operate;
 mod operator;
+mod profile;
 mod progress;
 mod recover;
 mod region;
+mod role;
 mod scatter;
 mod status;
 mod store;
+mod txn;
 mod update;
+mod user;
 mod watch;
 
 use std::time::Duration;
@@ -30,12 +37,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Parser, Subcommand};
 use tinykv_client::placement::Link;
+use tinykv_client::{Credentials, TransactionOptions};
 
 pub(crate) use failure::Failure;
 
 use crate::bench::Bench;
 use crate::output::{self, Output};
 use crate::playground::{self, PlaygroundArgs, Report};
+use crate::profile::ProfileArgs;
 use crate::text::Format;
 
 /// How long a call may take by default.
@@ -60,14 +69,13 @@ pub(crate) struct Cli {
 /// Flags of every command.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Global {
-    /// Placement members, host:port, separated by commas
+    /// Placement members, host:port, separated by commas [default: the profile's, or else 127.0.0.1:2379]
     #[arg(
         short = 'u',
         long = "placement",
         value_name = "ADDRESSES",
         env = "TINYKV_PLACEMENT",
         value_delimiter = ',',
-        default_value = "127.0.0.1:2379",
         global = true
     )]
     pub(crate) placement: Vec<String>,
@@ -81,11 +89,23 @@ pub(crate) struct Global {
     /// Timeout of a call in seconds [default: 10; with --wait: none]
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
     pub(crate) timeout: Option<Duration>,
+    #[command(flatten)]
+    security: ProfileArgs,
+    #[arg(skip)]
+    pub(crate) credentials: Credentials,
 }
 
 impl Global {
     pub(crate) fn output(&self) -> Output {
         Output::or_by_terminal(self.output)
+    }
+
+    /// Prints the outcome of a command: as JSON, or in a sentence.
+    pub(crate) fn show(&self, outcome: &impl serde::Serialize, sentence: &str) {
+        match self.output() {
+            Output::Json => output::json(outcome),
+            Output::Table => output::line(sentence),
+        }
     }
 
     /// Prints what a command about data tells: as JSON only if that is asked for, as what scripts
@@ -109,13 +129,28 @@ impl Global {
 
     /// The link to the placement driver.
     pub(crate) fn link(&self) -> Link {
-        Link::new(&self.placement, self.call_timeout())
+        Link::new_with(
+            &self.placement,
+            self.call_timeout(),
+            self.credentials.clone(),
+        )
+    }
+
+    pub(crate) fn transaction_options(&self) -> TransactionOptions {
+        TransactionOptions::default()
+            .deadline(self.call_timeout())
+            .credentials(self.credentials.clone())
     }
 
     /// Reads a key as it was typed.
     pub(crate) fn key(&self, text: &str) -> Result<Bytes, Failure> {
         let key = self.format.parse(text).map_err(Failure::Refused)?;
         Ok(Bytes::from(key))
+    }
+
+    /// Reads several, in this order.
+    pub(crate) fn keys(&self, texts: &[String]) -> Result<Vec<Bytes>, Failure> {
+        texts.iter().map(|text| self.key(text)).collect()
     }
 }
 
@@ -150,6 +185,8 @@ enum Command {
     Expire(lifetime::Expire),
     /// Remove a key's time to live
     Persist(lifetime::Persist),
+    /// Read and write keys in transactions, which have keys of their own
+    Txn(txn::Txn),
     /// Write records from a file or standard input: TSV, CSV or JSON
     Import(import::Import),
     /// Write records to a file or standard output, in the formats that import reads
@@ -175,12 +212,39 @@ enum Command {
     /// Show and change settings of the cluster
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Make a certificate authority, and certificates for processes and users
+    Cert(cert::Cert),
+    /// Manage users, their passwords and their grants
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Manage roles: grants that several users share
+    #[command(subcommand)]
+    Role(role::RoleCommand),
+    /// Turn the enforcement of grants on or off
+    #[command(subcommand)]
+    Auth(auth::AuthCommand),
+    /// Save the addresses of a cluster and your identity in it
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
     /// Print a completion script for bash, zsh or fish
     Completion(completion::Completion),
 }
 
 impl Cli {
-    pub(crate) async fn run(self) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self) -> Result<(), Failure> {
+        // These have to work when the profile's certificate has expired.
+        let is_local = matches!(
+            self.command,
+            Command::Playground(_)
+                | Command::Cert(_)
+                | Command::Profile(_)
+                | Command::Completion(_)
+        );
+        if !is_local {
+            let profile = self.global.security.resolve(&self.global.placement)?;
+            self.global.credentials = profile.credentials()?;
+            self.global.placement = profile.placement;
+        }
         let global = &self.global;
         match self.command {
             Command::Playground(args) => {
@@ -204,6 +268,7 @@ impl Cli {
             Command::Ttl(ttl) => ttl.run(global).await,
             Command::Expire(expire) => expire.run(global).await,
             Command::Persist(persist) => persist.run(global).await,
+            Command::Txn(txn) => txn.run(global).await,
             Command::Import(import) => import.run(global).await,
             Command::Export(export) => export.run(global).await,
             Command::Recover(recover) => recover.run(global).await,
@@ -213,6 +278,11 @@ impl Cli {
             Command::Member(member) => member.run(global).await,
             Command::Store(store) => store.run(global).await,
             Command::Config(config) => config.run(global).await,
+            Command::Cert(cert) => cert.run(global),
+            Command::User(user) => user.run(global).await,
+            Command::Role(role) => role.run(global).await,
+            Command::Auth(auth) => auth.run(global).await,
+            Command::Profile(profile) => profile.run(global),
             Command::Completion(completion) => {
                 completion.run();
                 Ok(())

@@ -17,7 +17,7 @@ use tinykv_proto::placement::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::output::{self, Output};
+use crate::output;
 use crate::status::{Operator, Region, overview_with_regions};
 
 use super::{Failure, Global, operator};
@@ -223,13 +223,11 @@ async fn give(
     let answer = link.call_until_answered(request.clone()).await?;
     let begun = Operator::of(&answer.operator.unwrap_or_default());
     if !waiting.wait {
-        match global.output() {
-            Output::Json => output::json(&begun),
-            Output::Table => output::line(&format!(
-                "operator {} has started: {} of region {}; see `operator list`",
-                begun.id, begun.kind, begun.region_id
-            )),
-        }
+        let sentence = format!(
+            "operator {} has started: {} of region {}; see `operator list`",
+            begun.id, begun.kind, begun.region_id
+        );
+        global.show(&begun, &sentence);
         return Ok(());
     }
     let ended = see_through(&link, begun, global.timeout).await?;
@@ -251,13 +249,12 @@ async fn give(
         .unwrap_or(regions.len());
     regions.drain(..first);
     regions.truncate(parts);
-    match global.output() {
-        Output::Json => output::json(&Done {
-            operator: &ended,
-            regions: &regions,
-        }),
-        Output::Table => output::line(&truth(&ended, &request.action, &regions)),
-    }
+    let sentence = truth(&ended, &request.action, &regions);
+    let done = Done {
+        operator: &ended,
+        regions: &regions,
+    };
+    global.show(&done, &sentence);
     Ok(())
 }
 

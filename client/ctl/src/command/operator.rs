@@ -46,13 +46,11 @@ impl OperatorCommand {
                     ..CancelOperatorRequest::default()
                 };
                 let cancelled = cancel(&link, request).await?;
-                match global.output() {
-                    Output::Json => output::json(&cancelled),
-                    Output::Table => output::line(&format!(
-                        "operator {} ({} of region {}) is cancelled",
-                        cancelled.id, cancelled.kind, cancelled.region_id
-                    )),
-                }
+                let sentence = format!(
+                    "operator {} ({} of region {}) is cancelled",
+                    cancelled.id, cancelled.kind, cancelled.region_id
+                );
+                global.show(&cancelled, &sentence);
             }
         }
         Ok(())

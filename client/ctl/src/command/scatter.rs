@@ -6,9 +6,7 @@ use serde::Serialize;
 use tinykv_proto::placement::ScatterRequest;
 use tokio::time::Instant;
 
-use crate::output::{self, Output};
-
-use super::watch::{Stage, blocked, watch};
+use super::watch::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `region scatter`.
@@ -52,21 +50,14 @@ impl Scatter {
         if self.wait {
             let look = async || ask(global, ids, false, began.elapsed()).await;
             let not_yet = "the regions are not spread";
-            progress = watch(
-                global,
-                not_yet,
-                "store list",
-                progress,
-                Progress::stage,
-                look,
-            )
-            .await?;
+            let stage = Progress::stage;
+            progress = watch(global, not_yet, "store list", progress, stage, look).await?;
         }
-        match global.output() {
-            Output::Json => output::json(&progress),
-            Output::Table if progress.left == 0 => output::line("the regions are spread"),
-            Output::Table => output::line(&progress.line()),
-        }
+        let sentence = match progress.left {
+            0 => "the regions are spread".to_owned(),
+            _ => progress.line(),
+        };
+        global.show(&progress, &sentence);
         Ok(())
     }
 }
@@ -87,10 +78,7 @@ impl Progress {
         }
         match self.left {
             0 => Stage::Done,
-            _ => {
-                let line = std::iter::once(self.line());
-                Stage::UnderWay(line.chain(blocked(&self.blocked_by)).collect())
-            }
+            _ => Stage::blocked(self.line(), &self.blocked_by),
         }
     }
 }

@@ -1,12 +1,15 @@
 //! `status`: the cluster on one screen.
 
 use crate::output::{self, Output};
+use crate::protection;
 use crate::status::{Overview, overview_with_probes};
 
 use super::{Failure, Global};
 
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {
-    let overview = overview_with_probes(&global.link()).await?;
+    let mut overview = overview_with_probes(&global.link()).await?;
+    let warnings = protection::warnings(&overview, &global.credentials).await;
+    overview.notes.extend(warnings);
     match global.output() {
         Output::Json => output::json(&overview),
         Output::Table => print(&overview),

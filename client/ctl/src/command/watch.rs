@@ -23,6 +23,14 @@ pub(super) enum Stage {
     CalledOff(String),
 }
 
+impl Stage {
+    /// It goes on with what is `left`, unless something blocks it.
+    pub(super) fn blocked(left: String, by: &[String]) -> Stage {
+        let by = by.iter().map(|by| format!("blocked: {by}"));
+        Stage::UnderWay(std::iter::once(left).chain(by).collect())
+    }
+}
+
 /// Looks again and again until it is done; `not_yet` begins the sentence that the time is over, and
 /// `see` is the command that shows more.
 pub(super) async fn watch<P>(
@@ -55,9 +63,4 @@ pub(super) async fn watch<P>(
         sleep(POLL).await;
         progress = look().await?;
     }
-}
-
-/// What blocks something, as it is shown.
-pub(super) fn blocked(by: &[String]) -> impl Iterator<Item = String> + '_ {
-    by.iter().map(|by| format!("blocked: {by}"))
 }

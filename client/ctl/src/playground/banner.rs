@@ -3,11 +3,28 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use super::certificates::{Certificates, FLAGS};
 use super::layout::{Planned, Role};
 use super::process::Process;
+use crate::authority::ADMIN;
 
 /// The box of lines to copy.
-pub(crate) fn banner(planned: &[Planned], processes: &[Process], port_offset: u16) -> String {
+pub(crate) fn banner(
+    planned: &[Planned],
+    processes: &[Process],
+    port_offset: u16,
+    certificates: Option<&Certificates>,
+) -> String {
+    let identity = |flags| -> String {
+        let arguments = certificates
+            .iter()
+            .flat_map(|it| it.arguments(flags, ADMIN));
+        arguments
+            .flat_map(|argument| [" ".to_owned(), quote(&argument)])
+            .collect()
+    };
+    let files = identity(["--cacert", "--cert", "--key"]);
+    let (scheme, tls) = certificates.map_or(("http", ""), |_| ("https", " --tls"));
     let first = |role| planned.iter().find(|planned| planned.role == role);
     let members: Vec<&str> = planned
         .iter()
@@ -19,7 +36,7 @@ pub(crate) fn banner(planned: &[Planned], processes: &[Process], port_offset: u1
     let ctl = match (port_offset, members.len()) {
         (0, 0 | 1) => binary(),
         _ => format!("{} -u {}", binary(), members.join(",")),
-    };
+    } + &identity(FLAGS);
     let mut lines = vec![
         ("state of the cluster", format!("{ctl} status")),
         ("write a key", format!("{ctl} put greeting hello")),
@@ -34,20 +51,20 @@ pub(crate) fn banner(planned: &[Planned], processes: &[Process], port_offset: u1
         ("members of placement", format!("{ctl} member list")),
         (
             "metrics of placement",
-            format!("curl http://{placement}/metrics"),
+            format!("curl{files} {scheme}://{placement}/metrics"),
         ),
     ];
     let port = first(Role::Store).and_then(|store| store.resp_address.as_deref());
     if let Some((_, port)) = port.and_then(|address| address.rsplit_once(':')) {
         lines.push((
             "read it with redis-cli",
-            format!("redis-cli -p {port} get greeting"),
+            format!("redis-cli{tls}{files} -p {port} get greeting"),
         ));
     }
     if let Some(store) = first(Role::Store) {
         lines.push((
             "health of a store",
-            format!("curl http://{}/health", store.address),
+            format!("curl{files} {scheme}://{}/health", store.address),
         ));
     }
     let last = |role| {

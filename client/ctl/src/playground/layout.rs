@@ -142,6 +142,7 @@ mod tests {
 
     fn args(stores: u16, placements: u16, port_offset: u16) -> PlaygroundArgs {
         PlaygroundArgs {
+            tls: false,
             stores,
             placements,
             port_offset,

@@ -6,6 +6,7 @@
 //! of them when it is told to. Data is kept with `--tag` or `--data-dir` and removed otherwise.
 
 mod banner;
+mod certificates;
 mod directory;
 mod layout;
 mod process;
@@ -16,15 +17,16 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use certificates::Certificates;
 use directory::Directory;
 use layout::{Planned, Role};
 use process::Process;
 
 use crate::command::Failure;
 use crate::output;
+use crate::signals::Signals;
 use crate::status::{Overview, overview_with_probes};
 
 /// How often children are looked at.
@@ -52,6 +54,9 @@ pub(crate) struct PlaygroundArgs {
     /// Number to add to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
+    /// Require TLS, with certificates that are made in the data directory
+    #[arg(long)]
+    pub(crate) tls: bool,
 }
 
 /// How the playground reports its processes.
@@ -77,6 +82,9 @@ impl Report {
 struct Ready<'a> {
     placements: Vec<Running<'a>>,
     stores: Vec<Running<'a>>,
+    /// Their directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificates: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -89,7 +97,7 @@ struct Running<'a> {
 }
 
 impl<'a> Ready<'a> {
-    fn new(processes: &'a [Process]) -> Ready<'a> {
+    fn new(processes: &'a [Process], certificates: Option<&Certificates>) -> Ready<'a> {
         let of_role = |role| {
             let found = processes.iter().filter(|it| it.planned.role == role);
             found.map(Running::new).collect()
@@ -97,6 +105,7 @@ impl<'a> Ready<'a> {
         Ready {
             placements: of_role(Role::Placement),
             stores: of_role(Role::Store),
+            certificates: certificates.map(|it| it.dir.display().to_string()),
         }
     }
 }
@@ -116,8 +125,12 @@ impl<'a> Running<'a> {
 pub(crate) async fn run(args: PlaygroundArgs, report: Report) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let directory = Directory::of(&args).map_err(Failure::Refused)?;
-    let planned = layout::plan(&args, directory.path()).map_err(Failure::Refused)?;
+    let mut planned = layout::plan(&args, directory.path()).map_err(Failure::Refused)?;
     check_addresses(&planned).map_err(Failure::Refused)?;
+    let certificates = args
+        .tls
+        .then(|| Certificates::provide(directory.path(), &mut planned))
+        .transpose()?;
     report.tell(&format!(
         "data: {}{}",
         directory.path().display(),
@@ -127,7 +140,15 @@ pub(crate) async fn run(args: PlaygroundArgs, report: Report) -> Result<(), Fail
         }
     ));
     let mut processes = Vec::new();
-    let result = live(report, &args, &planned, &mut processes, &mut signals).await;
+    let result = live(
+        report,
+        &args,
+        &planned,
+        certificates.as_ref(),
+        &mut processes,
+        &mut signals,
+    )
+    .await;
     stop(report, &mut processes).await;
     if result.is_err() && !directory.is_kept() {
         show_logs(&processes);
@@ -139,6 +160,7 @@ async fn live(
     report: Report,
     args: &PlaygroundArgs,
     planned: &[Planned],
+    certificates: Option<&Certificates>,
     processes: &mut Vec<Process>,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
@@ -162,17 +184,21 @@ async fn live(
         .filter(|planned| planned.role == Role::Placement)
         .map(|planned| planned.address.clone())
         .collect();
+    let credentials = certificates
+        .map(|it| it.process.clone())
+        .unwrap_or_default();
+    let link = Link::new_with(&members, ASK_TIMEOUT, credentials);
     tokio::select! {
-        ready = wait_until_ready(&members, usize::from(args.stores)) => ready?,
+        ready = wait_until_ready(&link, usize::from(args.stores)) => ready?,
         ended = first_end(processes) => return Err(ended),
         () = signals.next() => return Ok(()),
     }
     match report {
         Report::Text => {
-            let banner = banner::banner(planned, processes, args.port_offset);
+            let banner = banner::banner(planned, processes, args.port_offset, certificates);
             report.tell(banner.trim_end_matches('\n'));
         }
-        Report::Json => output::json(&Ready::new(processes)),
+        Report::Json => output::json(&Ready::new(processes, certificates)),
     }
     let mut watch = interval(WATCH_INTERVAL);
     watch.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -202,9 +228,8 @@ fn check_addresses(planned: &[Planned]) -> Result<(), String> {
     Ok(())
 }
 
-async fn wait_until_ready(members: &[String], stores: usize) -> Result<(), Failure> {
+async fn wait_until_ready(link: &Link, stores: usize) -> Result<(), Failure> {
     let deadline = Instant::now() + READY_TIMEOUT;
-    let link = Link::new(members, ASK_TIMEOUT);
     let mut watch = interval(WATCH_INTERVAL);
     let mut last = String::from("no placement member answered");
     loop {
@@ -214,7 +239,7 @@ async fn wait_until_ready(members: &[String], stores: usize) -> Result<(), Failu
                 READY_TIMEOUT.as_secs()
             )));
         }
-        match timeout_at(deadline, overview_with_probes(&link)).await {
+        match timeout_at(deadline, overview_with_probes(link)).await {
             Ok(Ok(overview)) if is_ready(&overview, stores) => return Ok(()),
             Ok(Ok(overview)) => last = overview.one_line(),
             Ok(Err(failure)) => last = failure.to_string(),
@@ -293,32 +318,4 @@ fn last_lines(process: &Process) -> String {
     let log = std::fs::read_to_string(&process.planned.log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(5)..].join("\n")
-}
-
-/// Ctrl-C, SIGTERM and a closed terminal mean the same.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hang_up: Signal,
-}
-
-impl Signals {
-    fn listen() -> Result<Signals, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Refused(format!("signal handler: {error}")))
-        };
-        Ok(Signals {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hang_up: listen(SignalKind::hangup())?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hang_up.recv() => {}
-        }
-    }
 }

@@ -49,6 +49,10 @@ impl Process {
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
+        // Here they name the user's own certificate, perhaps of another cluster.
+        for variable in ["TINYKV_TLS_CA", "TINYKV_TLS_CERT", "TINYKV_TLS_KEY"] {
+            command.env_remove(variable);
+        }
         if std::env::var_os(MEMORY).is_none() {
             command.env(MEMORY, memory.to_string());
         }

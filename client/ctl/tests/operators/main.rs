@@ -2,7 +2,7 @@
 //! members, of which the second leads.
 
 mod check;
-mod steering;
+mod stores;
 
 use std::collections::BTreeMap;
 use std::process::Output;

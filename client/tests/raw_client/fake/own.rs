@@ -7,7 +7,7 @@ use tinykv_proto::store::store_server::Store;
 use tinykv_proto::store::{self as pb, Condition, Conflict};
 use tonic::{Request, Response, Status};
 
-use super::tikv::{Node, Trouble, fields, range};
+use super::tikv::{Failure, Node, fields, range};
 use super::{Region, World};
 
 #[tonic::async_trait]
@@ -206,9 +206,9 @@ impl Store for Node {
     }
 }
 
-/// What a decided update puts into its answer: the result, the conflict, and any trouble.
+/// What a decided update puts into its answer: the result, the conflict, and any failure.
 fn decided<T>(
-    served: Result<Result<T, Conflict>, Trouble>,
+    served: Result<Result<T, Conflict>, Failure>,
 ) -> (Option<T>, i32, Option<errorpb::Error>, String) {
     let (done, region_error, error) = fields(served);
     match done {

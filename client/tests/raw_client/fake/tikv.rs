@@ -25,7 +25,7 @@ pub(crate) struct Node {
 pub(super) type Data = BTreeMap<Bytes, Bytes>;
 
 /// What kept a request from being served, or from being answered.
-pub(super) enum Trouble {
+pub(super) enum Failure {
     Region(Box<errorpb::Error>),
     Text(&'static str),
 }
@@ -39,7 +39,7 @@ impl Node {
         context: Option<&kvrpcpb::Context>,
         keys: &[&Bytes],
         work: impl FnOnce(&mut Data, &Region) -> T,
-    ) -> Result<Result<T, Trouble>, Status> {
+    ) -> Result<Result<T, Failure>, Status> {
         let work = |world: &mut World, region: &Region| work(&mut world.data, region);
         self.serve_all(call, request, context, keys, work).await
     }
@@ -52,7 +52,7 @@ impl Node {
         context: Option<&kvrpcpb::Context>,
         keys: &[&Bytes],
         work: impl FnOnce(&mut World, &Region) -> T,
-    ) -> Result<Result<T, Trouble>, Status> {
+    ) -> Result<Result<T, Failure>, Status> {
         let context = context.cloned().unwrap_or_default();
         let timeout = request.metadata().get("grpc-timeout");
         let seen = Seen {
@@ -67,12 +67,12 @@ impl Node {
             world.seen.push(seen);
             world.came.notify_waiters();
             let fault = world.faults.entry(self.id).or_default().pop_front();
-            if let Some(trouble) = self.refuse(&world, &context, fault.as_ref())? {
-                return Ok(Err(trouble));
+            if let Some(failure) = self.refuse(&world, &context, fault.as_ref())? {
+                return Ok(Err(failure));
             }
             let region = match self.check(&world, &context, keys) {
                 Ok(region) => region,
-                Err(error) => return Ok(Err(Trouble::Region(error))),
+                Err(error) => return Ok(Err(Failure::Region(error))),
             };
             let done = work(&mut world, &region);
             match fault {
@@ -96,7 +96,7 @@ impl Node {
         world: &World,
         context: &kvrpcpb::Context,
         fault: Option<&Fault>,
-    ) -> Result<Option<Trouble>, Status> {
+    ) -> Result<Option<Failure>, Status> {
         Ok(match fault {
             Some(Fault::NotLeader(leader)) => {
                 let known = world
@@ -119,7 +119,7 @@ impl Node {
                     reason: "full".to_owned(),
                 });
             })),
-            Some(Fault::Refuse(text)) => Some(Trouble::Text(text)),
+            Some(Fault::Refuse(text)) => Some(Failure::Text(text)),
             Some(Fault::Status(code)) => return Err(Status::new(*code, "injected")),
             Some(Fault::Undetermined | Fault::Hang) | None => None,
         })
@@ -188,22 +188,22 @@ impl Node {
     }
 }
 
-fn region_error(set: impl FnOnce(&mut errorpb::Error)) -> Trouble {
+fn region_error(set: impl FnOnce(&mut errorpb::Error)) -> Failure {
     let mut error = errorpb::Error::default();
     set(&mut error);
-    Trouble::Region(Box::new(error))
+    Failure::Region(Box::new(error))
 }
 
-fn not_leader(region_id: u64, leader: Option<metapb::Peer>) -> Trouble {
+fn not_leader(region_id: u64, leader: Option<metapb::Peer>) -> Failure {
     region_error(|error| error.not_leader = Some(errorpb::NotLeader { region_id, leader }))
 }
 
-/// Trouble as the two fields most responses have for it.
-pub(super) fn fields<T>(served: Result<T, Trouble>) -> (Option<T>, Option<errorpb::Error>, String) {
+/// Failure as the two fields most responses have for it.
+pub(super) fn fields<T>(served: Result<T, Failure>) -> (Option<T>, Option<errorpb::Error>, String) {
     match served {
         Ok(done) => (Some(done), None, String::new()),
-        Err(Trouble::Region(error)) => (None, Some(*error), String::new()),
-        Err(Trouble::Text(text)) => (None, None, text.to_owned()),
+        Err(Failure::Region(error)) => (None, Some(*error), String::new()),
+        Err(Failure::Text(text)) => (None, None, text.to_owned()),
     }
 }
 

@@ -63,11 +63,11 @@ fn a_store_is_gone_when_nothing_was_on_it_for_a_while() {
     world.pass(Duration::from_secs(4));
     assert_eq!(world.gone(), [LEAVING]);
     let life = StoreLife::Tombstone;
-    let bury = Command::SetStoreLife {
+    let retire = Command::SetStoreLife {
         store: LEAVING,
         life,
     };
-    assert_eq!(world.state.apply(bury, &mut Vec::new()), Reply::Done);
+    assert_eq!(world.state.apply(retire, &mut Vec::new()), Reply::Done);
     assert_eq!(world.gone(), [], "it is");
 }
 

@@ -1,4 +1,4 @@
-//! Regions that are to be spread, from the wish to its end.
+//! Regions that are to be spread, from the request to its end.
 
 use super::*;
 use crate::schedule::SCATTERS_MAX;
@@ -41,7 +41,7 @@ impl World {
 }
 
 #[test]
-fn a_wish_ends_when_nothing_is_left_to_be_made_even() {
+fn a_request_ends_when_nothing_is_left_to_be_made_even() {
     let mut world = four_stores();
     let ids = [GroupId(1_003)];
     world.coordinator.scatter(Some(&ids)).expect("known");

@@ -1,4 +1,4 @@
-//! Wishes to merge.
+//! Requests to merge.
 
 use tinykv_keys::is_bootstrap_edge;
 use tinykv_raft::GroupId;
@@ -7,7 +7,6 @@ use tinykv_replica::PeerRole;
 use super::{Case, ManualRefusal, check_free};
 use crate::schedule::Action;
 use crate::schedule::merging::{border, moves, splits, stays_whole, together};
-use crate::schedule::safety::{first_damaged, is_healthy};
 use crate::view::RegionView;
 
 impl Case<'_> {
@@ -18,7 +17,7 @@ impl Case<'_> {
         if region == target {
             return Err(ManualRefusal::WithItself { region });
         }
-        let neighbour = check_free(self.view, target)?;
+        let neighbour = check_free(self.cluster.view, target)?;
         let Some(key) = border(&source.region, &neighbour.region) else {
             return Err(ManualRefusal::NotNeighbours {
                 region,
@@ -38,7 +37,7 @@ impl Case<'_> {
             self.check_well(known)?;
         }
         let (bytes, _) = together(source, neighbour);
-        let max_bytes = self.settings.merged_size_max();
+        let max_bytes = self.cluster.settings.merged_size_max();
         if bytes > max_bytes {
             return Err(ManualRefusal::TooLarge {
                 region,
@@ -47,7 +46,7 @@ impl Case<'_> {
                 max_bytes,
             });
         }
-        let split_bytes = splits(self.view).size_bytes;
+        let split_bytes = splits(self.cluster.view).size_bytes;
         if !stays_whole(bytes, split_bytes) {
             return Err(ManualRefusal::WouldBeSplit {
                 region,
@@ -56,7 +55,7 @@ impl Case<'_> {
                 split_bytes,
             });
         }
-        let moves = moves(self.view, self.settings, &source.region, &neighbour.region);
+        let moves = moves(self.cluster, &source.region, &neighbour.region);
         for (_, to) in moves {
             self.check_up(to)?;
         }
@@ -65,37 +64,25 @@ impl Case<'_> {
 
     /// The regions beside this one.
     fn neighbours(&self) -> Vec<GroupId> {
-        let regions = self.view.regions.values().map(|known| &known.region);
+        let regions = self
+            .cluster
+            .view
+            .regions
+            .values()
+            .map(|known| &known.region);
         let beside = regions.filter(|other| border(&self.region.region, other).is_some());
         beside.map(|region| region.id).collect()
     }
 
     fn check_well(&self, known: &RegionView) -> Result<(), ManualRefusal> {
-        let region = known.region.id;
-        let (voters, wanted) = (known.voters().count(), self.view.replicas_wanted);
-        if voters != wanted as usize {
-            return Err(ManualRefusal::Incomplete {
-                region,
-                voters,
-                wanted,
-            });
-        }
-        if let Some(damaged) = first_damaged(self.view, known) {
-            return Err(ManualRefusal::Damaged {
-                region,
-                store: damaged.store,
-                peer: damaged.id,
-            });
-        }
+        self.check_whole(known, self.cluster.view.replicas_wanted as usize)?;
         let mut peers = known.region.peers.iter();
-        let unwell = peers.find(|peer| {
-            peer.role != PeerRole::Voter
-                || !is_healthy(self.view, known, **peer, self.settings, self.now)
-        });
+        let unwell = peers
+            .find(|peer| peer.role != PeerRole::Voter || !self.cluster.is_healthy(known, **peer));
         match unwell {
             None => Ok(()),
             Some(peer) => Err(ManualRefusal::Unwell {
-                region,
+                region: known.region.id,
                 store: peer.store,
                 peer: peer.id,
             }),

@@ -1,4 +1,4 @@
-//! What is said to wishes that do not fit.
+//! What is said to requests that do not fit.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::schedule::operator::PEERS_MAX;
 use crate::state::Level;
 use crate::view::StoreState;
 
-/// Why a wish cannot be fulfilled. `Display` is one sentence that says what would be right.
+/// Why a request cannot be fulfilled. `Display` is one sentence that says what would be right.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ManualRefusal {
     /// No such region.

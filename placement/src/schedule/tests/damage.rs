@@ -78,7 +78,7 @@ fn a_damaged_learner_goes_and_is_not_promoted() {
 }
 
 /// Nobody is asked to wait for a peer that never catches up, not even by hand, and neither its
-/// operator nor what follows a wish by hand is in the way of the rule that removes it.
+/// operator nor what follows a request by hand is in the way of the rule that removes it.
 #[test]
 fn an_operator_does_not_wait_for_a_damaged_peer() {
     let mut world = World::new(4, 3);
@@ -110,8 +110,8 @@ fn an_operator_does_not_wait_for_a_damaged_peer() {
 fn a_split_does_not_keep_a_damaged_peer_in_its_place() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
-    let wish = Manual::Split { keys: Vec::new() };
-    let decision = decide(&world.view, &world.settings, GroupId(1), &wish, NOW);
+    let request = Manual::Split { keys: Vec::new() };
+    let decision = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     let mut operator = Operator::new(
         OperatorIds::of(&(7..15)),
         decision.expect("all is well"),
@@ -127,7 +127,7 @@ fn a_split_does_not_keep_a_damaged_peer_in_its_place() {
     let progress = operator.advance(&world.view, &world.settings, NOW);
     assert_eq!(progress, Progress::Ended(Ending::Cancelled(cause)));
     assert_eq!(world.planned(), ["1: move 2 to 4 (damaged-replica)"]);
-    let refusal = decide(&world.view, &world.settings, GroupId(1), &wish, NOW);
+    let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(
         refusal.expect_err("first things first").to_string(),
         "peer 102 of region 1 on store 2 is damaged: ask again when it is replaced, which \

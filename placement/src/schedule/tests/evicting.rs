@@ -64,8 +64,8 @@ fn balance_brings_no_leader_back() {
         planned.iter().all(|line| line.contains("leader 2 to 3")),
         "{planned:?}"
     );
-    let wish = Manual::TransferLeader { to: StoreId(1) };
-    let refused = decide(&world.view, &world.settings, GroupId(1), &wish, NOW);
+    let request = Manual::TransferLeader { to: StoreId(1) };
+    let refused = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(
         refused.expect_err("it is to lead nothing").to_string(),
         "store 1 is to lead nothing: name another store, or end that with \
@@ -116,14 +116,14 @@ fn leaders_leave_a_store_without_space_for_those_that_have_some() {
     );
     world.view.leave_alone(GroupId(1), NOW);
     assert_eq!(evictions(&world).len(), 1, "it takes no writes where it is");
-    for wish in [
+    for request in [
         Manual::TransferLeader { to: StoreId(1) },
         Manual::AddPeer { to: StoreId(4) },
     ] {
         world.join(4, StoreLife::Serving);
         world.beat(4);
         world.stats(4, |stats| stats.is_out_of_space = true);
-        let refused = decide(&world.view, &world.settings, GroupId(2), &wish, NOW);
+        let refused = decide(&world.view, &world.settings, GroupId(2), &request, NOW);
         let refused = refused.expect_err("it has no space").to_string();
         assert!(refused.contains("has no space on its disk"), "{refused}");
     }

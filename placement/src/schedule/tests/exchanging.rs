@@ -159,12 +159,12 @@ fn without_its_operator_a_change_is_finished_by_the_leader_and_tidied_up() {
 }
 
 #[test]
-fn a_region_in_a_joint_state_takes_no_wishes() {
+fn a_region_in_a_joint_state_takes_no_requests() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(LeavingVoter), Some(IncomingVoter));
     world.view.operators = Operators::default();
-    let wish = Manual::RemovePeer { from: StoreId(2) };
-    let refusal = decide(&world.view, &world.settings, GroupId(1), &wish, NOW);
+    let request = Manual::RemovePeer { from: StoreId(2) };
+    let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     let refusal = refusal.expect_err("it is changing").to_string();
     assert!(refusal.contains("is changing its members"), "{refusal}");
 }

@@ -1,4 +1,4 @@
-//! Wishes: what becomes of them, and what is said to those that do not fit.
+//! Requests: what becomes of them, and what is said to those that do not fit.
 
 use super::*;
 
@@ -17,8 +17,8 @@ fn key(bytes: &[u8]) -> Bytes {
     key.into()
 }
 
-fn wish(world: &World, wish: &Manual) -> Result<Action, String> {
-    decide(&world.view, &world.settings, ONE, wish, NOW)
+fn request(world: &World, request: &Manual) -> Result<Action, String> {
+    decide(&world.view, &world.settings, ONE, request, NOW)
         .map(|decision| {
             assert_eq!(decision.reason.rule, Rule::Manual);
             decision.action
@@ -27,7 +27,7 @@ fn wish(world: &World, wish: &Manual) -> Result<Action, String> {
 }
 
 fn refused(world: &World, asked: Manual) -> String {
-    wish(world, &asked).expect_err("refused")
+    request(world, &asked).expect_err("refused")
 }
 
 fn split(keys: &[Bytes]) -> Manual {
@@ -58,30 +58,30 @@ fn moved(from: u64, to: u64) -> Manual {
 }
 
 #[test]
-fn wishes_that_fit_become_decisions() {
+fn requests_that_fit_become_decisions() {
     let world = world();
     let keys = vec![key(b"a"), key(b"b")];
     assert_eq!(
-        wish(&world, &split(&keys)),
+        request(&world, &split(&keys)),
         Ok(Action::Split { keys: keys.clone() })
     );
     assert_eq!(
-        wish(&world, &split(&[])),
+        request(&world, &split(&[])),
         Ok(Action::Split { keys: Vec::new() })
     );
     assert_eq!(
-        wish(&world, &to(2)),
+        request(&world, &to(2)),
         Ok(Action::TransferLeader {
             from: StoreId(1),
             to: StoreId(2)
         })
     );
     assert_eq!(
-        wish(&world, &add(4)),
+        request(&world, &add(4)),
         Ok(Action::AddReplica { to: StoreId(4) })
     );
     assert_eq!(
-        wish(&world, &moved(3, 4)),
+        request(&world, &moved(3, 4)),
         Ok(Action::ReplaceReplica {
             old: PeerId(103),
             from: StoreId(3),
@@ -89,7 +89,7 @@ fn wishes_that_fit_become_decisions() {
         })
     );
     assert_eq!(
-        wish(&world, &remove(3)),
+        request(&world, &remove(3)),
         Ok(Action::RemovePeer {
             peer: PeerId(103),
             from: StoreId(3),
@@ -97,7 +97,7 @@ fn wishes_that_fit_become_decisions() {
         })
     );
     assert_eq!(
-        wish(&world, &remove(1)),
+        request(&world, &remove(1)),
         Ok(Action::RemovePeer {
             peer: PeerId(101),
             from: StoreId(1),
@@ -134,7 +134,7 @@ fn split_keys_lie_strictly_inside_in_order_each_once() {
     let sentence = refused(&world, split(&[key(b"b"), key(b"a")]));
     assert!(sentence.contains("ascending order"), "{sentence}");
     let many: Vec<Bytes> = (0..=64_u16).map(|n| key(&n.to_be_bytes())).collect();
-    assert!(wish(&world, &split(&many[..64])).is_ok());
+    assert!(request(&world, &split(&many[..64])).is_ok());
     assert_eq!(
         refused(&world, split(&many)),
         "a split takes at most 64 keys at once, not 65"
@@ -208,7 +208,7 @@ fn a_voter_that_is_needed_stays() {
         "region 1 needs its voter on store 3: without it 2 of 3 wanted voters would be left, 1 of \
          them healthy; add a peer elsewhere first, or move this one"
     );
-    assert!(wish(&world, &remove(2)).is_ok(), "the silent one may go");
+    assert!(request(&world, &remove(2)).is_ok(), "the silent one may go");
     let mut two = World::new(3, 3);
     two.region(1, &[1, 2]);
     assert!(refused(&two, remove(2)).contains("1 of 3 wanted voters"));
@@ -218,7 +218,7 @@ fn a_voter_that_is_needed_stays() {
     let mut learner = World::new(3, 3);
     learner.region(1, &[1, 2]);
     learner.learner(1, 3);
-    assert!(wish(&learner, &remove(3)).is_ok(), "a learner may go");
+    assert!(request(&learner, &remove(3)).is_ok(), "a learner may go");
     let mut full = World::new(8, 3);
     full.region(1, &[1, 2, 3, 4, 5, 6, 7]);
     assert!(refused(&full, add(8)).contains("has 7 peers"));

@@ -15,7 +15,7 @@ fn neighbours(one: &[u64], two: &[u64]) -> World {
     world
 }
 
-fn wish(world: &World, source: u64, target: u64) -> Result<Decision, String> {
+fn request(world: &World, source: u64, target: u64) -> Result<Decision, String> {
     let target = GroupId(target);
     let asked = Manual::Merge { target };
     let decided = decide(&world.view, &world.settings, GroupId(source), &asked, NOW);
@@ -23,12 +23,12 @@ fn wish(world: &World, source: u64, target: u64) -> Result<Decision, String> {
 }
 
 fn refused(world: &World, source: u64, target: u64) -> String {
-    wish(world, source, target).expect_err("refused")
+    request(world, source, target).expect_err("refused")
 }
 
 fn merging(one: &[u64], two: &[u64]) -> World {
     let mut world = neighbours(one, two);
-    let decision = wish(&world, 1, 2).expect("it fits");
+    let decision = request(&world, 1, 2).expect("it fits");
     world.begin(decision);
     world
 }
@@ -65,7 +65,7 @@ fn neighbours_on_the_same_stores_are_merged_at_once() {
 #[test]
 fn either_neighbour_can_take_the_other_in() {
     let world = neighbours(&[1, 2, 3], &[1, 2, 3]);
-    let action = |source, target| wish(&world, source, target).map(|decided| decided.action);
+    let action = |source, target| request(&world, source, target).map(|decided| decided.action);
     assert_eq!(action(1, 2), Ok(Action::Merge { target: TWO }));
     assert_eq!(action(2, 1), Ok(Action::Merge { target: ONE }));
 }
@@ -102,7 +102,7 @@ fn replicas_stay_apart_on_the_way() {
         let known = world.view.stores.get_mut(&StoreId(store)).expect("joined");
         known.record.labels.insert("zone".into(), zone.into());
     }
-    let decision = wish(&world, 1, 2).expect("it fits");
+    let decision = request(&world, 1, 2).expect("it fits");
     world.begin(decision);
     let removed: Vec<String> = world
         .steps()

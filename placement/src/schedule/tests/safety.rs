@@ -14,8 +14,8 @@ struct Seed {
     regions: Vec<(Vec<u64>, Vec<u8>)>,
     /// Whether peers that move are exchanged in one joint change.
     joint_changes: bool,
-    /// What is asked for by hand at first: region, which wish, and two stores.
-    wishes: Vec<(u64, u8, u64, u64)>,
+    /// What is asked for by hand at first: region, which request, and two stores.
+    requests: Vec<(u64, u8, u64, u64)>,
 }
 
 fn seed() -> impl Strategy<Value = Seed> {
@@ -29,13 +29,15 @@ fn seed() -> impl Strategy<Value = Seed> {
             prop::collection::vec(0..8_u8, 5),
         );
         let regions = prop::collection::vec(region, 1..8);
-        let wishes = prop::collection::vec((1..8_u64, 0..4_u8, 1..8_u64, 1..8_u64), 0..6);
-        (regions, wishes, any::<bool>()).prop_map(move |(regions, wishes, joint_changes)| Seed {
-            wanted,
-            joint_changes,
-            stores: stores.clone(),
-            regions,
-            wishes,
+        let requests = prop::collection::vec((1..8_u64, 0..4_u8, 1..8_u64, 1..8_u64), 0..6);
+        (regions, requests, any::<bool>()).prop_map(move |(regions, requests, joint_changes)| {
+            Seed {
+                wanted,
+                joint_changes,
+                stores: stores.clone(),
+                regions,
+                requests,
+            }
         })
     })
 }
@@ -74,9 +76,9 @@ fn build(seed: &Seed) -> World {
 
 /// Begins what is asked for by hand, as far as it is not refused.
 fn ask(world: &mut World, seed: &Seed) {
-    for (region, kind, one, other) in &seed.wishes {
+    for (region, kind, one, other) in &seed.requests {
         let (one, other) = (StoreId(*one), StoreId(*other));
-        let wish = match kind {
+        let request = match kind {
             0 => Manual::TransferLeader { to: one },
             1 => Manual::AddPeer { to: one },
             2 => Manual::RemovePeer { from: one },
@@ -86,7 +88,7 @@ fn ask(world: &mut World, seed: &Seed) {
             },
         };
         let id = GroupId(*region);
-        let Ok(decision) = decide(&world.view, &world.settings, id, &wish, NOW) else {
+        let Ok(decision) = decide(&world.view, &world.settings, id, &request, NOW) else {
             continue;
         };
         world.begin(decision);
@@ -109,7 +111,7 @@ fn safety_of(world: &World, known: &crate::view::RegionView, mut peer: Peer) -> 
     if peer.role == PeerRole::IncomingVoter {
         peer.role = PeerRole::Voter;
     }
-    crate::schedule::safety::is_healthy(&world.view, known, peer, &world.settings, NOW)
+    Cluster::new(&world.view, &world.settings, NOW).is_healthy(known, peer)
 }
 
 fn voters(region: &Region) -> usize {
@@ -139,8 +141,8 @@ fn leave_joint(world: &mut World, id: GroupId) {
     let votes = |peer: &&Peer| peer.role == PeerRole::Voter;
     let mut voters = region.peers.iter().filter(votes);
     if !voters.any(|voter| voter.id == leader.id) {
-        let heir = region.peers.iter().find(votes).expect("somebody votes");
-        let store = heir.store.0;
+        let successor = region.peers.iter().find(votes).expect("somebody votes");
+        let store = successor.store.0;
         world.report(id.0, store, |_| ());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn wish(world: &mut World, ids: impl IntoIterator<Item = u64>) {
+fn request(world: &mut World, ids: impl IntoIterator<Item = u64>) {
     for id in ids {
         world.view.scattering.insert(GroupId(id), SCATTERS_MAX);
     }
@@ -68,7 +68,7 @@ fn peers_and_leaders_of_a_set_end_even_and_others_stay() {
     for id in 13..=24 {
         world.region(id, &[4, 5, 6]);
     }
-    wish(&mut world, 1..=12);
+    request(&mut world, 1..=12);
     settle(&mut world);
     assert_eq!(
         spread(&world, 1..=12),
@@ -87,7 +87,7 @@ fn every_decision_has_its_reason_and_a_region_one_operator() {
     for id in 1..=2 {
         world.region(id, &[1, 2]);
     }
-    wish(&mut world, [1, 2]);
+    request(&mut world, [1, 2]);
     let planned = scatters(&world);
     assert_eq!(
         planned,
@@ -109,7 +109,7 @@ fn so_many_at_once_and_none_of_what_is_not_well() {
     for id in 1..=20 {
         world.region(id, &[1, 2, 3]);
     }
-    wish(&mut world, 1..=20);
+    request(&mut world, 1..=20);
     assert_eq!(scatters(&world).len(), 8);
     world.settings.additions_per_store_max = 1;
     let mut moves = scatters(&world);
@@ -131,7 +131,7 @@ fn replicas_do_not_come_closer_for_it() {
     for id in 1..=6 {
         world.region(id, &[1, 2]);
     }
-    wish(&mut world, 1..=6);
+    request(&mut world, 1..=6);
     settle(&mut world);
     let held: Vec<u32> = spread(&world, 1..=6).iter().map(|held| held.0).collect();
     assert_eq!(held, [6, 3, 3], "zone a keeps a replica of each");

@@ -84,10 +84,8 @@ fn every_cut_and_every_addition_is_noticed() {
         }
         let mut longer = bytes.to_vec();
         longer.push(0);
-        assert_eq!(
-            Command::decode(&longer),
-            Err(DecodeError::Trailing { left: 1 })
-        );
+        let error = Command::decode(&longer).expect_err("one byte is left");
+        assert!(error.to_string().ends_with("bytes left over"), "{error}");
     }
 }
 
@@ -101,7 +99,10 @@ fn a_later_format_is_refused() {
     .to_vec();
     bytes[0] = 2;
     let error = Command::decode(&bytes).expect_err("unknown version");
-    assert_eq!(error.to_string(), "command has the unknown value 2");
+    assert_eq!(
+        error.to_string(),
+        "malformed command at byte 1: unknown format"
+    );
 }
 
 #[test]

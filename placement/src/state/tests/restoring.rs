@@ -140,7 +140,9 @@ fn a_damaged_row_is_named() {
     };
     let error = State::restore([row]).expect_err("cut off");
     assert!(
-        error.to_string().contains("region id is cut off"),
+        error
+            .to_string()
+            .contains("malformed row at byte 2: ends too early"),
         "{error}"
     );
     let row = Row {

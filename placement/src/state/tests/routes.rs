@@ -137,8 +137,8 @@ fn malformed_descriptions_are_refused() {
     let routes = known();
     let mut twice = region(9, "a", "b", &[1]);
     twice.peers.push(twice.peers[0]);
-    let mut nameless = region(9, "a", "b", &[1]);
-    nameless.peers[0].id = PeerId(0);
+    let mut unidentified = region(9, "a", "b", &[1]);
+    unidentified.peers[0].id = PeerId(0);
     let cases = [
         region(0, "a", "b", &[1]),
         region(9, "b", "b", &[1]),
@@ -147,7 +147,7 @@ fn malformed_descriptions_are_refused() {
         at(region(9, "a", "b", &[1]), 0, 1),
         at(region(9, "a", "b", &[1]), 1, 0),
         twice,
-        nameless,
+        unidentified,
     ];
     for case in cases {
         let refusal = routes.check(&case).expect_err("malformed");

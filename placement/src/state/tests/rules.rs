@@ -327,9 +327,9 @@ fn a_store_ends_only_when_nothing_is_left_on_it_and_never_returns() {
     );
     assert!(state.has_left(StoreId(1_003)));
     // Its address is free again.
-    let mut heir = store(1_008);
-    heir.address = store(1_003).address;
-    assert_eq!(apply(&mut state, Command::PutStore(heir)), Reply::Done);
+    let mut successor = store(1_008);
+    successor.address = store(1_003).address;
+    assert_eq!(apply(&mut state, Command::PutStore(successor)), Reply::Done);
 }
 
 #[test]

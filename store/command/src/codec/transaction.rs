@@ -196,7 +196,7 @@ fn expected(input: &mut Input) -> Result<Expected, CommandError> {
     })
 }
 
-fn stored(stored: Bytes) -> Result<StoredValue, CommandError> {
+pub(super) fn stored(stored: Bytes) -> Result<StoredValue, CommandError> {
     StoredValue::decode(&stored).map_err(|_| CommandError::CutShort)
 }
 

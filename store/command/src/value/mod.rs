@@ -14,6 +14,7 @@
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tinykv_transaction::RecordError;
 
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_LEN: usize = 8;
@@ -44,7 +45,7 @@ pub struct StoredValue {
     pub payload: Bytes,
 }
 
-/// Why bytes are no stored value. Only damage that checksums missed, or a newer build, makes one.
+/// Why bytes are no stored value or record. Only damage that checksums missed, or a newer build, makes one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     /// Not even a flags byte, or no room for the expiry the flags announce.
@@ -53,6 +54,12 @@ pub enum ValueError {
     /// A newer build wrote it.
     #[error("a stored value has flags {0:#04x}, of which this build knows only {HAS_EXPIRY:#04x}")]
     Flags(u8),
+    /// The record of a transaction.
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    /// The lock of a raw key, or the record of its transaction.
+    #[error("a stored lock cannot be read: {0}")]
+    Lock(#[from] crate::CommandError),
 }
 
 impl StoredValue {

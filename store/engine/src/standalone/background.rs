@@ -1,4 +1,4 @@
-//! Flushes, compactions and upkeep of the log, on threads of the store or behind its callers.
+//! Flushes, compactions and maintenance of the log, on threads of the store or behind its callers.
 //!
 //! The threads only loop over the steps of the engine; they are here because an embedded store
 //! has no shell to bring its own. With none, callers do the work behind their writes.
@@ -17,7 +17,7 @@ use super::{Inner, LOCAL, TERM, command};
 use crate::{Engine, EngineError, Job};
 
 /// How often an idle store looks after its log; also how long a thread that failed waits.
-const UPKEEP_EVERY: Duration = Duration::from_millis(100);
+const MAINTENANCE_EVERY: Duration = Duration::from_millis(100);
 /// A small write brakes for at most this long while there is still room, and each time when there
 /// is none.
 const BRAKE: Duration = Duration::from_millis(10);
@@ -41,17 +41,17 @@ pub(super) fn start(inner: &Arc<Inner>) -> Result<Vec<JoinHandle<()>>, EngineErr
 
 impl Inner {
     /// A background thread. The first one also looks after the log, not more often than an idle
-    /// store needs: upkeep that finds the log idle syncs it.
-    fn work(&self, looks_after_log: bool) {
-        let mut looked_after = self.env.now();
+    /// store needs: maintenance that finds the log idle syncs it.
+    fn work(&self, maintains_log: bool) {
+        let mut maintained = self.env.now();
         while !self.committer.is_closed() {
-            if looks_after_log && self.env.now().saturating_sub(looked_after) >= UPKEEP_EVERY {
-                looked_after = self.env.now();
+            if maintains_log && self.env.now().saturating_sub(maintained) >= MAINTENANCE_EVERY {
+                maintained = self.env.now();
                 // Noted by the committer, which tells the writers.
-                let _ = self.upkeep();
+                let _ = self.maintenance();
             }
             if !matches!(self.run_paced(), Ok(true)) {
-                self.committer.wait_for_work(UPKEEP_EVERY);
+                self.committer.wait_for_work(MAINTENANCE_EVERY);
             }
         }
     }
@@ -135,7 +135,7 @@ impl Inner {
         self.committer.job_ended(result.clone());
         result?;
         if flushes {
-            self.upkeep()?;
+            self.maintenance()?;
         }
         Ok(true)
     }
@@ -167,11 +167,11 @@ impl Inner {
 
     /// Cuts the log to what is flushed, and lets it recycle and reserve. What takes long is done while others
     /// write.
-    fn upkeep(&self) -> Result<(), EngineError> {
+    fn maintenance(&self) -> Result<(), EngineError> {
         let spare = self.committer.lead(|log| {
             let spare = log.wal.begin_spare().unwrap_or_default();
-            let looked_after = self.look_after(log);
-            match (looked_after, spare) {
+            let maintained = self.maintain_log(log);
+            match (maintained, spare) {
                 (Ok(()), spare) => Ok(spare),
                 (Err(error), Some(spare)) => {
                     log.wal.end_spare(spare);
@@ -183,7 +183,7 @@ impl Inner {
         let Some(mut spare) = spare else {
             return Ok(());
         };
-        // One that could not be filled is tried again by the next upkeep.
+        // One that could not be filled is tried again by the next maintenance.
         let _ = spare.fill();
         self.committer.lead(|log| {
             log.wal.end_spare(spare);
@@ -191,7 +191,7 @@ impl Inner {
         })
     }
 
-    fn look_after(&self, log: &mut Log) -> Result<(), EngineError> {
+    fn maintain_log(&self, log: &mut Log) -> Result<(), EngineError> {
         let flushed = self.engine.flushed(LOCAL);
         let truncated = self.engine.log_reader().truncated(LOCAL);
         if truncated.is_some_and(|truncated| truncated.index < flushed) {
@@ -210,7 +210,7 @@ impl Inner {
     pub(super) fn make_room(&self, log: &mut Log) -> Result<(), EngineError> {
         log.wal.sync()?;
         self.engine.lsm().flush()?;
-        self.look_after(log)
+        self.maintain_log(log)
     }
 
     pub(super) fn sync(&self) -> Result<(), EngineError> {

@@ -3,7 +3,7 @@
 //! Writers queue up. Whoever finds nobody leading becomes the leader: takes what waits (up to a
 //! limit in bytes), appends it as one record, syncs once if anybody asked for that, applies it in
 //! order, and wakes everybody. While it does, the next group gathers. Leadership is also how
-//! everything else that needs the log (upkeep, a flush that wants a sync, a checkpoint) gets it
+//! everything else that needs the log (maintenance, a flush that wants a sync, a checkpoint) gets it
 //! for itself.
 
 use std::collections::VecDeque;

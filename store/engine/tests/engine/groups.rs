@@ -189,7 +189,7 @@ impl Life {
                 Err(error) => return Err(error),
             }
         }
-        panic!("no upkeep makes room in the log: {:?}", wal.status());
+        panic!("no maintenance makes room in the log: {:?}", wal.status());
     }
 
     fn sync(&mut self) -> Result<(), EngineError> {
@@ -255,10 +255,10 @@ impl Life {
 
     fn maintain(&mut self) -> Result<(), EngineError> {
         let (engine, wal) = self.open.as_mut().expect("open");
-        let upkeep = engine.maintain(wal)?;
-        assert_eq!(upkeep.unreadable, vec![]);
-        self.truncations += upkeep.truncated.len() as u32;
-        if upkeep.asked_for_flush {
+        let maintenance = engine.maintain(wal)?;
+        assert_eq!(maintenance.unreadable, vec![]);
+        self.truncations += maintenance.truncated.len() as u32;
+        if maintenance.asked_for_flush {
             return self.run_jobs();
         }
         Ok(())
@@ -366,11 +366,11 @@ impl Life {
             payload: Bytes::from_static(b"dead"),
         })?;
         self.sync()?;
-        self.bury(id)
+        self.destroy(id)
     }
 
     /// Drops what a dead group left; its id may be used again only after that is durable.
-    fn bury(&mut self, id: u64) -> Result<(), EngineError> {
+    fn destroy(&mut self, id: u64) -> Result<(), EngineError> {
         let (engine, _) = self.open.as_ref().expect("open");
         let mut batch = WriteBatch::new();
         batch
@@ -413,7 +413,7 @@ impl Life {
             match groups.get(&GroupId(id)) {
                 None if tombstones.contains_key(&GroupId(id)) => {
                     assert!(group.dying, "group {id} is dead and nobody killed it");
-                    self.bury(id)?;
+                    self.destroy(id)?;
                 }
                 None => {
                     let unborn = group.durable == 0 && group.applied == 0 && group.last == 0;
@@ -583,7 +583,7 @@ fn long_lives_with_random_crashes() {
         truncations += life.truncations;
         installs += life.installs;
     }
-    println!("{truncations} truncations by upkeep, {installs} installations");
+    println!("{truncations} truncations by maintenance, {installs} installations");
     assert!(truncations >= 20, "only {truncations} truncations");
     assert!(installs >= 20, "only {installs} installations");
 }

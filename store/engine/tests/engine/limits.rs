@@ -1,4 +1,4 @@
-//! Bad input and bad luck: one typed answer each, and nothing half done (D4, D8).
+//! Bad input and faults: one typed answer each, and nothing half done (D4, D8).
 
 use std::path::{Path, PathBuf};
 

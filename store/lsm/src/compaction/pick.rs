@@ -165,6 +165,7 @@ pub(crate) fn pick(
     options: &LsmOptions,
     busy: &[&Busy],
     room: u64,
+    pending_from: u64,
 ) -> Option<Choice> {
     let targets = Targets {
         room,
@@ -178,7 +179,7 @@ pub(crate) fn pick(
     if let Some(choice) = is_short.then(stale).flatten() {
         return Some(choice);
     }
-    let small = || pick_small(version, options, busy, room);
+    let small = || pick_small(version, options, busy, room, pending_from);
     // Where back-pressure begins, the way down goes first: small merges alone would never end.
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
     if let Some(choice) = (!is_urgent).then(small).flatten() {
@@ -214,11 +215,15 @@ pub(crate) fn pick(
 /// or no larger than the newer ones together, so that little is not merged into much again and again
 /// (which counts no more where back-pressure begins), and together they are no more than a memtable.
 /// Tables older than these may be on their way down meanwhile: these stay above them.
+///
+/// Flushes and ingests may still bring sequences from `pending_from` on. Tables that reach so far are left out:
+/// level 0 is ordered by largest sequence, so the result would carry old versions past newer ones.
 pub(crate) fn pick_small(
     version: &Version,
     options: &LsmOptions,
     busy: &[&Busy],
     room: u64,
+    pending_from: u64,
 ) -> Option<Choice> {
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
     let small = options.memtable_bytes_max / SMALL_PARTS;
@@ -231,7 +236,13 @@ pub(crate) fn pick_small(
         let taken = busy.iter().any(|b| b.files.contains(&number));
         (is_little || is_urgent) && bytes <= options.memtable_bytes_max && !taken
     };
-    let files: Vec<_> = version.level(0).iter().take_while(fits).collect();
+    let is_ahead = |file: &&Arc<TableFile>| file.meta().largest_sequence >= pending_from;
+    let files: Vec<_> = version
+        .level(0)
+        .iter()
+        .skip_while(is_ahead)
+        .take_while(fits)
+        .collect();
     if files.len() < options.l0_compaction_files.max(2) || bytes > room {
         return None;
     }

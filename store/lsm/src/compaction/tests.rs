@@ -12,10 +12,10 @@ use crate::LsmOptions;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::range::KeyRange;
-use crate::version::{FileContext, FileMeta, Graveyard, TableFile, Version};
+use crate::version::{FileContext, FileMeta, ObsoleteFiles, TableFile, Version};
 
 fn pick(version: &Version, options: &LsmOptions, busy: &[&Busy]) -> Option<Choice> {
-    super::pick(version, options, busy, u64::MAX)
+    super::pick(version, options, busy, u64::MAX, u64::MAX)
 }
 
 fn pick_old(
@@ -28,7 +28,7 @@ fn pick_old(
 }
 
 fn pick_small(version: &Version, options: &LsmOptions, busy: &[&Busy]) -> Option<Choice> {
-    super::pick_small(version, options, busy, u64::MAX)
+    super::pick_small(version, options, busy, u64::MAX, u64::MAX)
 }
 
 fn options() -> LsmOptions {
@@ -69,7 +69,7 @@ fn version(tables: &[(usize, FileMeta)]) -> Version {
         env: SimEnv::new(1).shared(),
         dir: PathBuf::from("/none"),
         cache: Arc::new(BlockCache::new(0, 4096)),
-        graveyard: Graveyard::default(),
+        obsolete_files: ObsoleteFiles::default(),
         changes: Changes::default(),
     });
     let tables = tables.iter();
@@ -363,7 +363,7 @@ fn what_there_is_no_room_for_is_not_chosen() {
         table_bytes_max: 100,
         ..options()
     };
-    let chosen = |room| super::pick(&version, &options, &[], room).map(|c| numbers(&c));
+    let chosen = |room| super::pick(&version, &options, &[], room, u64::MAX).map(|c| numbers(&c));
     assert_eq!(chosen(u64::MAX), Some(vec![3, 6]));
     assert_eq!(chosen(399), Some(vec![2, 7]), "deletes go first");
     // Of 12 values 4 go.

@@ -19,6 +19,9 @@ use crate::salvage::Losses;
 use crate::snapshot::Snapshot;
 use crate::tombstone::Fragments;
 
+/// Old versions of a key that are stepped over; a seek passes the rest.
+const VERSIONS_STEPPED_MAX: usize = 16;
+
 /// Where an iterator stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Position {
@@ -198,8 +201,13 @@ impl Iter {
 
     /// Leaves all versions of `self.key` behind, looking forward.
     fn skip_versions(&mut self) -> Result<(), LsmError> {
+        let mut steps = 0;
         while self.merge.valid() && key::user(self.merge.key()) == self.key {
-            self.merge.step()?;
+            steps += 1;
+            match steps == VERSIONS_STEPPED_MAX && self.losses.is_none() {
+                true => self.merge.seek(&key::encode(&self.key, 0, Kind::Delete))?,
+                false => self.merge.step()?,
+            }
         }
         Ok(())
     }

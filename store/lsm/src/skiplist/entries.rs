@@ -41,6 +41,20 @@ unsafe impl Send for Place {}
 // SAFETY: as above.
 unsafe impl Sync for Place {}
 
+/// A place or none, which the writer changes while readers look.
+#[repr(transparent)]
+pub(super) struct AtomicPlace(AtomicPtr<Node>);
+
+impl AtomicPlace {
+    pub(super) fn load(&self) -> Option<Place> {
+        NonNull::new(self.0.load(Ordering::Acquire)).map(Place)
+    }
+
+    pub(super) fn store(&self, place: Place) {
+        self.0.store(place.0.as_ptr(), Ordering::Release);
+    }
+}
+
 impl Place {
     fn node(&self) -> &Node {
         // SAFETY: places are made of complete entries, and those go last.
@@ -68,6 +82,18 @@ impl Place {
     /// The next entry of a level.
     pub(super) fn next(self, level: usize) -> Option<Place> {
         NonNull::new(self.link(level).load(Ordering::Acquire)).map(Place)
+    }
+
+    /// Begins to load the next entry of a level into the processor's cache.
+    pub(super) fn prefetch_next(self, level: usize) {
+        let _next = self.link(level).load(Ordering::Relaxed);
+        #[cfg(target_arch = "x86_64")]
+        // SAFETY: a prefetch of any address is harmless, and every such processor has it.
+        unsafe {
+            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+            _mm_prefetch::<_MM_HINT_T0>(_next.cast());
+            _mm_prefetch::<_MM_HINT_T0>(_next.wrapping_byte_add(56).cast());
+        }
     }
 
     /// The entry before this one.

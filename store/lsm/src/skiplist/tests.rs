@@ -14,7 +14,7 @@ use crate::key::Kind;
 type Model = BTreeMap<(Vec<u8>, std::cmp::Reverse<u64>), Vec<u8>>;
 
 fn filled(entries: &[(Vec<u8>, usize)]) -> (Arc<SkipList>, Model) {
-    let (list, mut model) = (SkipList::new(), Model::new());
+    let (list, mut model) = (SkipList::new(16 << 10), Model::new());
     let mut writer = list.writer();
     for ((user, value_bytes), sequence) in entries.iter().zip(1..) {
         let value = Bytes::from(vec![sequence as u8; *value_bytes]);
@@ -75,7 +75,7 @@ proptest! {
 #[test]
 fn readers_miss_nothing_beside_a_writer() {
     const ENTRIES: u64 = 20_000;
-    let list = Arc::new(SkipList::new());
+    let list = Arc::new(SkipList::new(16 << 10));
     let written = AtomicU64::new(0);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -141,7 +141,7 @@ impl Drop for Counted {
 #[test]
 fn long_values_are_shared_until_the_list_goes() {
     let dropped = Arc::new(AtomicUsize::new(0));
-    let list = Arc::new(SkipList::new());
+    let list = Arc::new(SkipList::new(16 << 10));
     for (sequence, bytes) in [10, COPIED_BYTES_MAX + 1, 1 << 20].into_iter().enumerate() {
         let value = Bytes::from_owner(Counted(dropped.clone(), vec![7; bytes]));
         let trailer = key::trailer(sequence as u64, Kind::Put);
@@ -156,4 +156,24 @@ fn long_values_are_shared_until_the_list_goes() {
     assert_eq!(longest.len(), 1 << 20);
     drop(longest);
     assert_eq!(dropped.load(Memory::Relaxed), 3);
+}
+
+#[test]
+fn a_seek_finds_its_key_while_smaller_ones_arrive_right_before_it() {
+    let list = SkipList::new(0);
+    let add = |user: &[u8]| {
+        list.writer()
+            .insert(user, key::trailer(1, Kind::Put), &Bytes::new())
+    };
+    add(b"z");
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (0..200_000_u32).for_each(|it| _ = add(&it.to_be_bytes())));
+        let wanted = key::encode_seek(b"z", 1);
+        while !writer.is_finished() {
+            assert_eq!(
+                list.seek(&wanted).map(|it| key::user(it.key())),
+                Some(&b"z"[..])
+            );
+        }
+    });
 }

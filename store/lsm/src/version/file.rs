@@ -77,17 +77,17 @@ pub(crate) struct FileContext {
     pub(crate) env: Arc<dyn Env>,
     pub(crate) dir: PathBuf,
     pub(crate) cache: Arc<BlockCache>,
-    pub(crate) graveyard: Graveyard,
+    pub(crate) obsolete_files: ObsoleteFiles,
     pub(crate) changes: Changes,
 }
 
 /// Files that no version names any more and that wait for their removal.
 #[derive(Debug, Default)]
-pub(crate) struct Graveyard {
+pub(crate) struct ObsoleteFiles {
     paths: Mutex<Vec<PathBuf>>,
 }
 
-impl Graveyard {
+impl ObsoleteFiles {
     pub(crate) fn is_empty(&self) -> bool {
         self.paths.lock().is_empty()
     }
@@ -179,7 +179,7 @@ impl TableFile {
 impl Drop for TableFile {
     fn drop(&mut self) {
         if self.obsolete.load(Ordering::Acquire) {
-            self.context.graveyard.push(self.path());
+            self.context.obsolete_files.push(self.path());
             self.context.changes.note();
         }
     }

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use tinykv_env::SimEnv;
-use tinykv_lsm::{JobKind, Lsm, LsmOptions, WriteBatch};
+use tinykv_env::{Prng, SimEnv};
+use tinykv_lsm::{Ingest, JobKind, Lsm, LsmOptions, SstWriter, WriteBatch};
 
 use crate::support::tiny;
 
@@ -94,4 +94,53 @@ fn they_make_no_pressure_while_a_large_compaction_runs() {
         assert!(get(&lsm, &format!("b{number:03}")).is_some());
     }
     assert!(get(&lsm, "a007").is_some());
+}
+
+/// An ingest takes a sequence above those of a memtable that it does not touch, and so does not flush.
+#[test]
+fn no_order_of_writes_ingests_flushes_and_merges_brings_an_old_value_back() {
+    const KEYS: [&str; 4] = ["a", "b", "c", "d"];
+    for seed in 0..100 {
+        let (env, mut random) = (SimEnv::new(seed).shared(), Prng::new(seed));
+        let lsm = Lsm::open(env.clone(), Path::new("/tree"), options()).expect("open");
+        let (mut model, mut planned) = ([const { None }; KEYS.len()], None);
+        for step in 0..60 {
+            let at = random.below(KEYS.len() as u64) as usize;
+            let (key, value) = (KEYS[at], step.to_string().into_bytes());
+            match random.below(5) {
+                0 => {
+                    model[at] = random.chance(2).then_some(value);
+                    let mut batch = WriteBatch::new();
+                    match model[at].clone() {
+                        Some(value) => batch.put(key, value),
+                        None => batch.delete(key),
+                    };
+                    lsm.write(&batch).expect("write");
+                }
+                1 => {
+                    let path = Path::new("/").join(format!("ingest-{step}"));
+                    let mut table = SstWriter::create(&env, &path, lsm.options()).expect("create");
+                    table.add(key.as_bytes(), &value).expect("add");
+                    table.finish().expect("finish");
+                    let ingest = Ingest {
+                        drop: vec![(key.into(), format!("{key}~").into())],
+                        files: vec![path],
+                        applied: None,
+                    };
+                    lsm.ingest(&ingest).expect("ingest");
+                    model[at] = Some(value);
+                }
+                2 => lsm.flush().expect("flush"),
+                _ => match planned.take() {
+                    None => planned = lsm.plan(),
+                    Some(job) => _ = job.run().expect("job"),
+                },
+            }
+            assert_eq!(
+                KEYS.map(|key| get(&lsm, key)),
+                model,
+                "seed {seed}, step {step}"
+            );
+        }
+    }
 }

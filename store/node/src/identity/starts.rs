@@ -46,7 +46,7 @@ impl Starts {
     }
 
     /// All of them, the oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = Start> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Start> {
         self.0.iter().copied()
     }
 

@@ -83,3 +83,36 @@ fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
     assert!(inbox.take(Duration::ZERO).is_empty());
     assert!(inbox.query(|_| ()).try_recv().is_err());
 }
+
+#[test]
+fn proposals_gather_until_a_sync_ends_and_other_requests_pass() {
+    let inbox = Inbox::<NoopMachine>::new();
+    let propose = || {
+        let waiter = WaiterId(1);
+        let proposal = tinykv_replica::Proposal {
+            group: GroupId(1),
+            peer: None,
+            term: None,
+            command: tinykv_replica::Command::build(RegionEpoch::FIRST, 0, |_| {}),
+            deadline: Duration::MAX,
+            answer_by: Duration::MAX,
+            waiter,
+        };
+        inbox.gather();
+        assert_eq!(
+            inbox.push_request(Event::Propose(proposal), waiter, oneshot::channel().0),
+            Ok(())
+        );
+        assert!(inbox.take(Duration::ZERO).is_empty());
+    };
+    propose();
+    assert_eq!(request(&inbox, 2), Ok(()));
+    assert_eq!(inbox.take(Duration::ZERO).len(), 1);
+    inbox.push_notice(Event::Persisted(PersistToken(1)));
+    assert_eq!(inbox.take(Duration::ZERO).len(), 2);
+    propose();
+    inbox.release();
+    assert_eq!(inbox.take(Duration::ZERO).len(), 1);
+    propose();
+    assert_eq!(inbox.close().len(), 1);
+}

@@ -1,36 +1,24 @@
 //! The bytes of messages between peers.
 //!
-//! A frame's payload is one format byte, a count and so many messages; numbers are little-endian
-//! and of fixed width, byte strings and lists carry their length in four bytes. The decoder
-//! believes nothing: lengths are checked against what is left before anything is allocated, and
-//! what it returns owns its bytes, so that no log entry pins a receive buffer.
+//! A frame's payload is one format byte, a count and so many messages, as [`Encoder`] writes them.
+//! Bytes that are no message say nothing about the disk; the stream they came on is closed.
 
 mod values;
 
 use bytes::Bytes;
-use thiserror::Error;
 use tinykv_raft::{
-    Append, AppendOutcome, AppendReply, HeartbeatRound, Message, MessageBody, Refusal, Seq,
-    Snapshot, TimeoutNow, TransferToken, VoteKind, VoteReply, VoteRequest,
+    Append, AppendOutcome, AppendReply, GroupId, HeartbeatRound, LogIndex, Message, MessageBody,
+    Refusal, Seq, Snapshot, Term, TimeoutNow, TransferToken, VoteKind, VoteReply, VoteRequest,
 };
 use tinykv_replica::{
-    MergeRequest, MergeTarget, MergeWord, PeerBody, PeerMessage, RegionState, Rest, RoutingRange,
+    Decoder, Encoder, FormatError, HibernationMessage, MergeRequest, MergeTarget, MergeWord,
+    PeerBody, PeerMessage, RegionState, RoutingRange,
 };
 
-use values::{Input, Output};
+use values::{get_duration, get_entry, get_metadata, put_duration, put_entry, put_metadata};
 
 /// The format this program writes; the only one it reads.
 const FORMAT: u8 = 1;
-
-/// Bytes that are no message. They say nothing about the disk; the stream they came on is closed.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("malformed peer message at byte {at}: {problem}")]
-pub struct CodecError {
-    /// Bytes from the start of the payload.
-    pub at: usize,
-    /// What is wrong there.
-    pub problem: &'static str,
-}
 
 /// Bytes a message counts for in queues: its payloads and a fixed overhead.
 pub(crate) fn size(message: &PeerMessage) -> usize {
@@ -44,7 +32,7 @@ pub(crate) fn size(message: &PeerMessage) -> usize {
         | PeerBody::Gone
         | PeerBody::Probe
         | PeerBody::AskedBy(_)
-        | PeerBody::Rest(_)
+        | PeerBody::Hibernation(_)
         | PeerBody::Merge(_) => 0,
     };
     OVERHEAD + payload
@@ -52,11 +40,8 @@ pub(crate) fn size(message: &PeerMessage) -> usize {
 
 /// Encodes a batch of messages as one payload.
 pub fn encode_messages(messages: &[PeerMessage]) -> Bytes {
-    let mut out = Output::new(FORMAT, 64 + messages.iter().map(size).sum::<usize>());
-    out.count(messages.len());
-    for message in messages {
-        put_message(&mut out, message);
-    }
+    let mut out = Encoder::with_capacity(FORMAT, 64 + messages.iter().map(size).sum::<usize>());
+    out.list(messages, put_message);
     out.finish()
 }
 
@@ -64,8 +49,8 @@ pub fn encode_messages(messages: &[PeerMessage]) -> Bytes {
 ///
 /// # Errors
 /// The bytes are no messages.
-pub fn decode_messages(payload: &[u8]) -> Result<Vec<PeerMessage>, CodecError> {
-    let mut input = Input::new(payload, FORMAT)?;
+pub fn decode_messages(payload: &[u8]) -> Result<Vec<PeerMessage>, FormatError> {
+    let mut input = Decoder::new(payload, FORMAT, "peer message")?;
     let messages = input.list(get_message)?;
     input.end()?;
     Ok(messages)
@@ -82,9 +67,9 @@ pub struct SnapshotHeader {
 
 /// Encodes a snapshot's header.
 pub fn encode_snapshot_header(header: &SnapshotHeader) -> Bytes {
-    let mut out = Output::new(FORMAT, 1024);
+    let mut out = Encoder::with_capacity(FORMAT, 1024);
     put_message(&mut out, &header.message);
-    out.bytes(&header.state.encode());
+    out.bytes(header.state.encode());
     out.finish()
 }
 
@@ -92,25 +77,26 @@ pub fn encode_snapshot_header(header: &SnapshotHeader) -> Bytes {
 ///
 /// # Errors
 /// The bytes are no header.
-pub fn decode_snapshot_header(payload: &[u8]) -> Result<SnapshotHeader, CodecError> {
-    let mut input = Input::new(payload, FORMAT)?;
-    let message = get_message(&mut input)?;
-    let state = get_state(&mut input)?;
+pub fn decode_snapshot_header(payload: &[u8]) -> Result<SnapshotHeader, FormatError> {
+    let mut input = Decoder::new(payload, FORMAT, "peer message")?;
+    let header = SnapshotHeader {
+        message: get_message(&mut input)?,
+        state: get_state(&mut input)?,
+    };
     input.end()?;
-    Ok(SnapshotHeader { message, state })
+    Ok(header)
 }
 
-fn put_message(out: &mut Output, message: &PeerMessage) {
+fn put_message(out: &mut Encoder, message: &PeerMessage) {
     out.u64(message.group.0);
     out.peer(message.from);
     out.peer(message.to);
     out.epoch(message.epoch);
-    out.index(message.keep_after);
-    out.u8(u8::from(message.range.is_some()));
-    if let Some(range) = &message.range {
+    out.u64(message.keep_after.0);
+    out.option(message.range.as_ref(), |out, range| {
         out.bytes(&range.start);
         out.bytes(&range.end);
-    }
+    });
     match &message.body {
         PeerBody::Gone => out.u8(0),
         PeerBody::Probe => out.u8(7),
@@ -118,7 +104,7 @@ fn put_message(out: &mut Output, message: &PeerMessage) {
             out.u8(13);
             out.peer(*peer);
         }
-        PeerBody::Rest(rest) => put_rest(out, *rest),
+        PeerBody::Hibernation(rest) => put_rest(out, *rest),
         PeerBody::Merge(word) => put_merge_word(out, word),
         PeerBody::Raft(raft) => {
             assert_eq!(
@@ -132,35 +118,34 @@ fn put_message(out: &mut Output, message: &PeerMessage) {
     }
 }
 
-fn get_message(input: &mut Input<'_>) -> Result<PeerMessage, CodecError> {
-    let group = input.group()?;
+fn get_message(input: &mut Decoder<'_>) -> Result<PeerMessage, FormatError> {
+    let group = GroupId(input.u64()?);
     let from = input.peer()?;
     let to = input.peer()?;
     let epoch = input.epoch()?;
-    let keep_after = input.index()?;
-    let range = match get_flag(input)? {
-        true => Some(RoutingRange {
+    let keep_after = LogIndex(input.u64()?);
+    let range = input.option(|input| {
+        Ok(RoutingRange {
             start: input.bytes()?,
             end: input.bytes()?,
-        }),
-        false => None,
-    };
+        })
+    })?;
     let body = match input.u8()? {
         0 => PeerBody::Gone,
         7 => PeerBody::Probe,
-        8 => PeerBody::Rest(Rest::Wake),
-        9 => PeerBody::Rest(Rest::Disown),
-        kind @ 10..=12 => PeerBody::Rest(get_rest(input, kind)?),
+        8 => PeerBody::Hibernation(HibernationMessage::Wake),
+        9 => PeerBody::Hibernation(HibernationMessage::Disown),
+        kind @ 10..=12 => PeerBody::Hibernation(get_rest(input, kind)?),
         13 => PeerBody::AskedBy(input.peer()?),
         14 => PeerBody::Merge(MergeWord::Declined {
             prepared: input.entry_id()?,
         }),
         kind @ 15..=17 => PeerBody::Merge(get_plea(input, kind)?),
         18 => PeerBody::Merge(MergeWord::Merged {
-            into: get_heir(input)?,
+            into: MergeTarget::decode_from(input)?,
         }),
         kind => {
-            let term = input.term()?;
+            let term = Term(input.u64()?);
             let body = get_body(input, kind)?;
             PeerBody::Raft(Message {
                 from: from.id,
@@ -181,31 +166,31 @@ fn get_message(input: &mut Input<'_>) -> Result<PeerMessage, CodecError> {
     })
 }
 
-fn put_rest(out: &mut Output, rest: Rest) {
+fn put_rest(out: &mut Encoder, rest: HibernationMessage) {
     let (kind, at) = match rest {
-        Rest::Wake => (8, None),
-        Rest::Disown => (9, None),
-        Rest::Ask { term, last } => (10, Some((term, last))),
-        Rest::Agree { term, last } => (11, Some((term, last))),
-        Rest::Sleep { term, last } => (12, Some((term, last))),
+        HibernationMessage::Wake => (8, None),
+        HibernationMessage::Disown => (9, None),
+        HibernationMessage::Ask { term, last } => (10, Some((term, last))),
+        HibernationMessage::Agree { term, last } => (11, Some((term, last))),
+        HibernationMessage::Sleep { term, last } => (12, Some((term, last))),
     };
     out.u8(kind);
     if let Some((term, last)) = at {
-        out.term(term);
-        out.index(last);
+        out.u64(term.0);
+        out.u64(last.0);
     }
 }
 
-fn get_rest(input: &mut Input<'_>, kind: u8) -> Result<Rest, CodecError> {
-    let (term, last) = (input.term()?, input.index()?);
+fn get_rest(input: &mut Decoder<'_>, kind: u8) -> Result<HibernationMessage, FormatError> {
+    let (term, last) = (Term(input.u64()?), LogIndex(input.u64()?));
     Ok(match kind {
-        10 => Rest::Ask { term, last },
-        11 => Rest::Agree { term, last },
-        _ => Rest::Sleep { term, last },
+        10 => HibernationMessage::Ask { term, last },
+        11 => HibernationMessage::Agree { term, last },
+        _ => HibernationMessage::Sleep { term, last },
     })
 }
 
-fn put_merge_word(out: &mut Output, word: &MergeWord) {
+fn put_merge_word(out: &mut Encoder, word: &MergeWord) {
     match word {
         MergeWord::Declined { prepared } => {
             out.u8(14);
@@ -213,11 +198,7 @@ fn put_merge_word(out: &mut Output, word: &MergeWord) {
         }
         MergeWord::Merged { into } => {
             out.u8(18);
-            out.u64(into.group.0);
-            out.u8(u8::from(into.start.is_some()));
-            if let Some(start) = &into.start {
-                out.bytes(start);
-            }
+            into.encode_into(out);
         }
         MergeWord::MergeRequest {
             epoch,
@@ -232,42 +213,30 @@ fn put_merge_word(out: &mut Output, word: &MergeWord) {
             out.epoch(*epoch);
             out.u64(source.0);
             if let MergeRequest::Commit(state) = request {
-                out.bytes(&state.encode());
+                out.bytes(state.encode());
             }
         }
     }
 }
 
-fn get_heir(input: &mut Input<'_>) -> Result<MergeTarget, CodecError> {
-    let group = input.group()?;
-    let start = match get_flag(input)? {
-        true => Some(input.bytes()?),
-        false => None,
-    };
-    Ok(MergeTarget { group, start })
-}
-
-fn get_plea(input: &mut Input<'_>, kind: u8) -> Result<MergeWord, CodecError> {
-    let epoch = input.epoch()?;
-    let source = input.group()?;
-    let request = match kind {
-        15 => MergeRequest::Tell,
-        16 => MergeRequest::Decline,
-        _ => MergeRequest::Commit(Box::new(get_state(input)?)),
-    };
+fn get_plea(input: &mut Decoder<'_>, kind: u8) -> Result<MergeWord, FormatError> {
     Ok(MergeWord::MergeRequest {
-        epoch,
-        source,
-        request,
+        epoch: input.epoch()?,
+        source: GroupId(input.u64()?),
+        request: match kind {
+            15 => MergeRequest::Tell,
+            16 => MergeRequest::Decline,
+            _ => MergeRequest::Commit(Box::new(get_state(input)?)),
+        },
     })
 }
 
-fn get_state(input: &mut Input<'_>) -> Result<RegionState, CodecError> {
+fn get_state(input: &mut Decoder<'_>) -> Result<RegionState, FormatError> {
     let state = input.bytes()?;
     RegionState::decode(&state).map_err(|_| input.error("the region state is malformed"))
 }
 
-fn put_raft(out: &mut Output, message: &Message) {
+fn put_raft(out: &mut Encoder, message: &Message) {
     let kind = match &message.body {
         MessageBody::VoteRequest(_) => 1,
         MessageBody::VoteReply(_) => 2,
@@ -277,25 +246,25 @@ fn put_raft(out: &mut Output, message: &Message) {
         MessageBody::TimeoutNow(_) => 6,
     };
     out.u8(kind);
-    out.term(message.term);
+    out.u64(message.term.0);
     match &message.body {
         MessageBody::VoteRequest(request) => put_vote_request(out, request),
         MessageBody::VoteReply(reply) => put_vote_reply(out, reply),
         MessageBody::Append(append) => put_append(out, append),
         MessageBody::AppendReply(reply) => put_append_reply(out, reply),
-        MessageBody::Snapshot(snapshot) => out.metadata(&snapshot.metadata),
+        MessageBody::Snapshot(snapshot) => put_metadata(out, &snapshot.metadata),
         MessageBody::TimeoutNow(timeout) => put_token(out, timeout.token),
     }
 }
 
-fn get_body(input: &mut Input<'_>, kind: u8) -> Result<MessageBody, CodecError> {
+fn get_body(input: &mut Decoder<'_>, kind: u8) -> Result<MessageBody, FormatError> {
     Ok(match kind {
         1 => MessageBody::VoteRequest(get_vote_request(input)?),
         2 => MessageBody::VoteReply(get_vote_reply(input)?),
         3 => MessageBody::Append(get_append(input)?),
         4 => MessageBody::AppendReply(get_append_reply(input)?),
         5 => MessageBody::Snapshot(Snapshot {
-            metadata: input.metadata()?,
+            metadata: get_metadata(input)?,
         }),
         6 => MessageBody::TimeoutNow(TimeoutNow {
             token: get_token(input)?,
@@ -304,115 +273,88 @@ fn get_body(input: &mut Input<'_>, kind: u8) -> Result<MessageBody, CodecError> 
     })
 }
 
-fn get_flag(input: &mut Input<'_>) -> Result<bool, CodecError> {
-    match input.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(input.error("neither true nor false")),
-    }
-}
-
-fn put_vote_request(out: &mut Output, request: &VoteRequest) {
+fn put_vote_request(out: &mut Encoder, request: &VoteRequest) {
     out.u8(vote_kind_byte(request.kind));
-    out.term(request.campaign);
+    out.u64(request.campaign.0);
     out.entry_id(request.last);
-    out.u8(u8::from(request.token.is_some()));
-    if let Some(token) = request.token {
-        put_token(out, token);
-    }
-    out.u8(u8::from(request.first));
+    out.option(request.token, put_token);
+    out.flag(request.first);
 }
 
-fn get_vote_request(input: &mut Input<'_>) -> Result<VoteRequest, CodecError> {
-    let kind = get_vote_kind(input)?;
-    let campaign = input.term()?;
-    let last = input.entry_id()?;
-    let token = match get_flag(input)? {
-        false => None,
-        true => Some(get_token(input)?),
-    };
-    let first = get_flag(input)?;
+fn get_vote_request(input: &mut Decoder<'_>) -> Result<VoteRequest, FormatError> {
     Ok(VoteRequest {
-        kind,
-        campaign,
-        last,
-        token,
-        first,
+        kind: get_vote_kind(input)?,
+        campaign: Term(input.u64()?),
+        last: input.entry_id()?,
+        token: input.option(get_token)?,
+        first: input.flag()?,
     })
 }
 
-fn put_vote_reply(out: &mut Output, reply: &VoteReply) {
+fn put_vote_reply(out: &mut Encoder, reply: &VoteReply) {
     out.u8(vote_kind_byte(reply.kind));
-    out.term(reply.campaign);
+    out.u64(reply.campaign.0);
     out.entry_id(reply.commit);
     match reply.refusal {
         None => out.u8(0),
         Some(Refusal::Promised(rest)) => {
             out.u8(1);
-            out.duration(rest);
+            put_duration(out, rest);
         }
         Some(Refusal::Behind) => out.u8(2),
         Some(Refusal::Voted) => out.u8(3),
     }
 }
 
-fn get_vote_reply(input: &mut Input<'_>) -> Result<VoteReply, CodecError> {
-    let kind = get_vote_kind(input)?;
-    let campaign = input.term()?;
-    let commit = input.entry_id()?;
-    let refusal = match input.u8()? {
-        0 => None,
-        1 => Some(Refusal::Promised(input.duration()?)),
-        2 => Some(Refusal::Behind),
-        3 => Some(Refusal::Voted),
-        _ => return Err(input.error("unknown refusal of a vote")),
-    };
+fn get_vote_reply(input: &mut Decoder<'_>) -> Result<VoteReply, FormatError> {
     Ok(VoteReply {
-        kind,
-        campaign,
-        commit,
-        refusal,
+        kind: get_vote_kind(input)?,
+        campaign: Term(input.u64()?),
+        commit: input.entry_id()?,
+        refusal: match input.u8()? {
+            0 => None,
+            1 => Some(Refusal::Promised(get_duration(input)?)),
+            2 => Some(Refusal::Behind),
+            3 => Some(Refusal::Voted),
+            _ => return Err(input.error("unknown refusal of a vote")),
+        },
     })
 }
 
-fn put_append(out: &mut Output, append: &Append) {
+fn put_append(out: &mut Encoder, append: &Append) {
     out.entry_id(append.previous);
-    out.index(append.commit);
+    out.u64(append.commit.0);
     out.u64(append.round.seq.0);
-    out.duration(append.round.promise);
-    out.count(append.entries.len());
-    for entry in &append.entries {
-        out.entry(entry);
-    }
+    put_duration(out, append.round.vote_hold);
+    out.list(&append.entries, put_entry);
 }
 
-fn get_append(input: &mut Input<'_>) -> Result<Append, CodecError> {
+fn get_append(input: &mut Decoder<'_>) -> Result<Append, FormatError> {
     let previous = input.entry_id()?;
-    let commit = input.index()?;
+    let commit = LogIndex(input.u64()?);
     let round = HeartbeatRound {
         seq: Seq(input.u64()?),
-        promise: input.duration()?,
+        vote_hold: get_duration(input)?,
     };
-    let entries = input.list(Input::entry)?;
     Ok(Append {
         previous,
-        entries,
+        entries: input.list(get_entry)?,
         commit,
         round,
     })
 }
 
-fn put_append_reply(out: &mut Output, reply: &AppendReply) {
+fn put_append_reply(out: &mut Encoder, reply: &AppendReply) {
     out.u64(reply.seq.0);
     match reply.outcome {
         AppendOutcome::Accepted { matched, durable } => {
             out.u8(0);
-            out.index(matched);
-            out.index(durable);
+            out.u64(matched.0);
+            out.u64(durable.0);
         }
         AppendOutcome::Rejected { previous, hint } => {
             out.u8(1);
-            out.index(previous);
+            out.u64(previous.0);
             out.entry_id(hint);
         }
         AppendOutcome::StaleTerm => out.u8(2),
@@ -421,15 +363,15 @@ fn put_append_reply(out: &mut Output, reply: &AppendReply) {
     }
 }
 
-fn get_append_reply(input: &mut Input<'_>) -> Result<AppendReply, CodecError> {
+fn get_append_reply(input: &mut Decoder<'_>) -> Result<AppendReply, FormatError> {
     let seq = Seq(input.u64()?);
     let outcome = match input.u8()? {
         0 => AppendOutcome::Accepted {
-            matched: input.index()?,
-            durable: input.index()?,
+            matched: LogIndex(input.u64()?),
+            durable: LogIndex(input.u64()?),
         },
         1 => AppendOutcome::Rejected {
-            previous: input.index()?,
+            previous: LogIndex(input.u64()?),
             hint: input.entry_id()?,
         },
         2 => AppendOutcome::StaleTerm,
@@ -440,14 +382,14 @@ fn get_append_reply(input: &mut Input<'_>) -> Result<AppendReply, CodecError> {
     Ok(AppendReply { seq, outcome })
 }
 
-fn put_token(out: &mut Output, token: TransferToken) {
-    out.term(token.term);
+fn put_token(out: &mut Encoder, token: TransferToken) {
+    out.u64(token.term.0);
     out.u64(token.seq.0);
 }
 
-fn get_token(input: &mut Input<'_>) -> Result<TransferToken, CodecError> {
+fn get_token(input: &mut Decoder<'_>) -> Result<TransferToken, FormatError> {
     Ok(TransferToken {
-        term: input.term()?,
+        term: Term(input.u64()?),
         seq: Seq(input.u64()?),
     })
 }
@@ -459,7 +401,7 @@ fn vote_kind_byte(kind: VoteKind) -> u8 {
     }
 }
 
-fn get_vote_kind(input: &mut Input<'_>) -> Result<VoteKind, CodecError> {
+fn get_vote_kind(input: &mut Decoder<'_>) -> Result<VoteKind, FormatError> {
     match input.u8()? {
         0 => Ok(VoteKind::PreVote),
         1 => Ok(VoteKind::Vote),

@@ -10,9 +10,10 @@ use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_client::PeerClient;
 use tinykv_proto::peer::{DeliverRequest, Frame, Hello};
 use tinykv_replica::StoreId;
+use tinykv_tls::Channel;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::queue::{Load, PeerQueue};
 use super::{Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch};
@@ -60,7 +61,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
             let destination = shared.resolver.resolve(store).await;
             let broken = match &destination {
                 None => Broken::Unknown,
-                Some(destination) => match connect(destination).await {
+                Some(destination) => match connect(shared, destination).await {
                     Ok(channel) => {
                         tracing::debug!(%store, "connected to a peer");
                         let moved = queue.connect(&destination.address);
@@ -146,12 +147,12 @@ pub(super) async fn open(
 ) -> Result<(PeerClient<Channel>, Hello), String> {
     let destination = shared.resolver.resolve(store).await;
     let destination = destination.ok_or_else(|| Broken::Unknown.to_string())?;
-    let channel = connect(&destination).await;
+    let channel = connect(shared, &destination).await;
     let channel = channel.map_err(|broken| broken.to_string())?;
     Ok((client(channel), hello(shared, store, &destination)))
 }
 
-async fn connect(destination: &Destination) -> Result<Channel, Broken> {
+async fn connect(shared: &Shared, destination: &Destination) -> Result<Channel, Broken> {
     let bare = destination.address.trim_start_matches("http://");
     let endpoint = Endpoint::from_shared(format!("http://{bare}"))
         .map_err(|error| Broken::Lost(format!("bad address {bare}: {error}")))?
@@ -162,7 +163,7 @@ async fn connect(destination: &Destination) -> Result<Channel, Broken> {
         .keep_alive_while_idle(true)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20);
-    match endpoint.connect().await {
+    match shared.resolver.credentials().connect(endpoint).await {
         Ok(channel) => Ok(channel),
         Err(error) if is_refused(&error) => Err(Broken::Gone(chain(&error))),
         Err(error) => Err(Broken::Lost(chain(&error))),

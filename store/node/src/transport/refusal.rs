@@ -6,10 +6,9 @@
 
 use thiserror::Error;
 use tinykv_raft::GroupId;
-use tinykv_replica::StoreId;
+use tinykv_replica::{FormatError, StoreId};
 use tonic::{Code, Status};
 
-use super::codec::CodecError;
 use super::{GRPC_BYTES_MAX, WIRE_VERSION};
 
 /// Why something was not taken.
@@ -92,7 +91,7 @@ pub enum Refused {
     },
     /// A frame that arrived as it was sent, and means nothing.
     #[error(transparent)]
-    Malformed(#[from] CodecError),
+    Malformed(#[from] FormatError),
     /// An element that nobody here would ever have sent.
     #[error("an element of a stream is larger than the {GRPC_BYTES_MAX} bytes that are allowed")]
     TooLarge,

@@ -152,9 +152,8 @@ impl Roster {
     }
 }
 
-/// What the hello of somebody who passed the checks says of where it is reached, if nothing is
-/// registered about it.
-pub fn introduction(hello: &Hello, registered: Option<&Destination>) -> Option<Destination> {
+/// Where a store that passed the checks is reached, by its own hello; nothing if it is registered.
+pub fn destination_of(hello: &Hello, registered: Option<&Destination>) -> Option<Destination> {
     let is_new = registered.is_none() && !hello.from_address.is_empty();
     is_new.then(|| Destination {
         address: hello.from_address.clone(),

@@ -10,7 +10,7 @@ use tinykv_replica::{PeerBody, PeerMessage, StoreId};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::refusal::Refused;
-use super::roster::{Admitted, Guest, introduction};
+use super::roster::{Admitted, Guest, destination_of};
 use super::snapshot::SnapshotReceiver;
 use super::{GRPC_BYTES_MAX, Transport, codec};
 
@@ -44,7 +44,7 @@ impl PeerService {
             .roster
             .admit(&shared.identity, hello, registered.as_ref())
             .map_err(|refused| shared.refuse(refused))?;
-        if let Some(destination) = introduction(hello, registered.as_ref()) {
+        if let Some(destination) = destination_of(hello, registered.as_ref()) {
             shared.resolver.introduced(store, destination);
         }
         if let Some(registered) = &registered {

@@ -268,7 +268,7 @@ async fn a_store_that_tells_another_address_is_looked_for_there() {
 }
 
 #[tokio::test]
-async fn strangers_and_impostors_are_not_heard() {
+async fn unknown_and_false_stores_are_not_heard() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     let stranger = End::start(2, 8, 1, &addresses).await;

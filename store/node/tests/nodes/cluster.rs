@@ -27,8 +27,8 @@ use tinykv_node::storage::Storage;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    AdminAction, Answer, Birth, Command, Observed, Outcome, Peer, PeerChange, Region, RegionChange,
-    RegionEpoch, RegionState, ShardConfig, SplitIds, StoreId,
+    AdminAction, Answer, Birth, Command, Observed, Outcome, Peer, PeerChange, Refusal, Region,
+    RegionChange, RegionEpoch, RegionState, ShardConfig, SplitIds, StoreId,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -41,6 +41,8 @@ use crate::map::{Map, engine_key, routing_key};
 const CLUSTER: u64 = 7;
 /// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// How often a condition is looked at while no node has changes.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Where each store listens now; shared by all nodes of a test.
 #[derive(Clone, Default)]
@@ -80,20 +82,24 @@ pub(crate) struct Cluster {
     hibernate_after_ticks: Option<u32>,
     lease_reads: bool,
     failures: Arc<Mutex<BTreeMap<u64, Failure>>>,
-    news: News,
+    changes: Changes,
 }
 
 /// Hears whenever something happens on any node: a region changes, an entry is applied, a node
 /// fails.
 #[derive(Clone, Default)]
-struct News(watch::Sender<()>);
+struct Changes(watch::Sender<()>);
 
-impl Hooks for News {
+impl Hooks for Changes {
     fn region_changed(&self, _change: &RegionChange) {
         self.0.send_replace(());
     }
 
     fn observed(&self, _observed: &Observed) {
+        self.0.send_replace(());
+    }
+
+    fn damaged(&self, _group: GroupId, _peer: PeerId) {
         self.0.send_replace(());
     }
 }
@@ -157,17 +163,17 @@ impl Cluster {
             hibernate_after_ticks: None,
             lease_reads: true,
             failures: Arc::default(),
-            news: News::default(),
+            changes: Changes::default(),
         }
     }
 
     /// Starts a node on its directory, which may be new.
     pub(crate) async fn start_node(&mut self, store: u64) {
         let path = self.home.path().join(format!("store-{store}"));
-        let (failures, news) = (Arc::clone(&self.failures), self.news.clone());
+        let (failures, changes) = (Arc::clone(&self.failures), self.changes.clone());
         let fatal = Fatal::new(move |failure| {
             failures.lock().entry(store).or_insert(failure);
-            news.0.send_replace(());
+            changes.0.send_replace(());
         });
         let disk = Arc::new(FaultyEnv::default());
         self.disks.insert(store, Arc::clone(&disk));
@@ -179,7 +185,7 @@ impl Cluster {
             options: NodeOptions {
                 shards: 2,
                 pool_threads: 2,
-                upkeep_threads: 2,
+                maintenance_threads: 2,
                 disk_reserve_bytes: 0,
                 lease_reads: self.lease_reads,
                 ..NodeOptions::default()
@@ -191,7 +197,7 @@ impl Cluster {
             },
             factory: Arc::new(|_| Map),
             resolver: Arc::new(self.addresses.clone()),
-            hooks: Arc::new(self.news.clone()),
+            hooks: Arc::new(self.changes.clone()),
             runtime: runtime.clone(),
             fatal: fatal.clone(),
         })
@@ -301,12 +307,12 @@ impl Cluster {
     }
 
     /// Waits until so many groups sleep on each of the stores.
-    pub(crate) async fn asleep(&self, stores: &[u64], groups: usize) {
+    pub(crate) async fn hibernating(&self, stores: &[u64], groups: usize) {
         for store in stores {
-            let mut asleep = self.node(*store).asleep();
-            let sleep = asleep.wait_for(|asleep| *asleep == groups);
+            let mut hibernating = self.node(*store).hibernating();
+            let sleep = hibernating.wait_for(|hibernating| *hibernating == groups);
             let in_time = tokio::time::timeout(PATIENCE, sleep).await.is_ok();
-            assert!(in_time, "store {store}: {} sleep", *asleep.borrow());
+            assert!(in_time, "store {store}: {} sleep", *hibernating.borrow());
         }
     }
 
@@ -331,7 +337,7 @@ impl Cluster {
         self.change(group, PeerChange::AddLearner(learner)).await;
     }
 
-    /// Has the leader of a group change its membership.
+    /// Has the leader of a group change its membership, as soon as it is ready to.
     pub(crate) async fn change(&self, group: u64, change: PeerChange) {
         let leader = self.node(self.leader(group).await);
         let entry = leader.directory().group(GroupId(group)).expect("it leads");
@@ -341,11 +347,16 @@ impl Cluster {
             changes: vec![change],
         };
         let deadline = target(&leader, group).deadline;
-        let changed = leader.admin(GroupId(group), action, deadline).await;
-        assert!(
-            matches!(changed, Outcome::Ok(Answer::Changed(_))),
-            "{changed:?}"
-        );
+        loop {
+            let action = action.clone();
+            match leader.admin(GroupId(group), action, deadline).await {
+                Outcome::Ok(Answer::Changed(_)) => return,
+                Outcome::DefinitelyNot(Refusal::Busy { wait, .. }) => {
+                    tokio::time::sleep(wait).await;
+                }
+                refused => panic!("{refused:?}"),
+            }
+        }
     }
 
     /// Writes 200 values of 16 KiB while a store is away, under these prefixes in turn, through
@@ -510,19 +521,20 @@ impl Cluster {
         self.eventually(&what, holds).await;
     }
 
-    /// Waits for a condition, not for ever. It is looked at whenever a node has news.
+    /// Waits for a condition, not for ever. It is looked at whenever a node has changes.
     pub(crate) async fn eventually<T>(
         &self,
         what: &str,
         condition: impl AsyncFn() -> Option<T>,
     ) -> T {
-        let mut news = self.news.0.subscribe();
+        let mut changes = self.changes.0.subscribe();
         let found = async {
             loop {
                 if let Some(found) = condition().await {
                     return found;
                 }
-                news.changed().await.expect("the cluster is there");
+                // A read may be refused for a while without a change at its end.
+                let _or_none = tokio::time::timeout(LOOK_INTERVAL, changes.changed()).await;
             }
         };
         match tokio::time::timeout(PATIENCE, found).await {
@@ -540,11 +552,13 @@ fn region(node: &NodeHandle<Map>, group: u64) -> Option<Arc<RegionState>> {
 
 /// A request to a group, with time enough.
 pub(crate) fn target(node: &NodeHandle<Map>, group: u64) -> Target {
+    let deadline = node.now() + PATIENCE;
     Target {
         group: GroupId(group),
         peer: None,
         term: None,
-        deadline: node.now() + PATIENCE,
+        deadline,
+        answer_by: deadline,
     }
 }
 

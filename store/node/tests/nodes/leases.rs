@@ -1,10 +1,15 @@
 //! Reads under a lease, and without one.
 
+use std::sync::Arc;
+
+use tinykv_node::handle::NodeHandle;
+use tinykv_node::lease::Lease;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Answer, Outcome};
 
 use crate::cluster::{Cluster, target};
 use crate::in_time;
+use crate::map::Map;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_read_is_served_under_a_lease_where_that_is_off() {
@@ -14,8 +19,7 @@ async fn no_read_is_served_under_a_lease_where_that_is_off() {
         for number in 0..50 {
             cluster.put(1, "k", &number.to_string()).await;
             let leader = cluster.node(cluster.leader(1).await);
-            let in_lease = leader.read_in_lease(GroupId(1), |_| true);
-            assert!(in_lease.is_err(), "after write {number}");
+            assert_eq!(lease(&leader), None, "after write {number}");
         }
         let leader = cluster.leader(1).await;
         let node = cluster.node(leader);
@@ -38,12 +42,14 @@ async fn a_leader_gets_a_lease_where_that_is_on() {
         let cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
         cluster.put(1, "k", "v").await;
-        let leases = async || {
-            let leader = cluster.node(cluster.leader(1).await);
-            leader.read_in_lease(GroupId(1), |_| true).ok()
-        };
-        cluster.eventually("a read under the lease", leases).await;
+        let leases = async || lease(&cluster.node(cluster.leader(1).await));
+        cluster.eventually("a lease", leases).await;
         cluster.end().await;
     })
     .await;
+}
+
+/// The lease in which group 1 is read here.
+fn lease(node: &NodeHandle<Map>) -> Option<Arc<Lease>> {
+    node.directory().group(GroupId(1))?.lease().load()
 }

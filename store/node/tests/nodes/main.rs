@@ -227,15 +227,17 @@ async fn a_lack_of_descriptors_on_every_store_damages_nothing() {
         for store in 1..=3 {
             cluster.set_lacks_descriptors(store, true);
         }
-        let relieved = async {
-            for store in 1..=3 {
-                cluster.has_refused_descriptors(store, 20).await;
-            }
-            for store in 1..=3 {
-                cluster.set_lacks_descriptors(store, false);
-            }
+        // Each by itself: a store with a spare file more needs no descriptor until the others go on.
+        let relieve = async |store| {
+            cluster.has_refused_descriptors(store, 20).await;
+            cluster.set_lacks_descriptors(store, false);
         };
-        let (large, ()) = tokio::join!(cluster.outgrow_log(1, &["k"]), relieved);
+        let (large, ..) = tokio::join!(
+            cluster.outgrow_log(1, &["k"]),
+            relieve(1),
+            relieve(2),
+            relieve(3)
+        );
         for store in 1..=3 {
             cluster.kill(store).await;
         }

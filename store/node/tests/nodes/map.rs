@@ -14,6 +14,8 @@ pub(crate) struct Map;
 
 impl StateMachine for Map {
     type Reply = Option<Bytes>;
+    /// Key and value.
+    type Command = (Bytes, Bytes);
 
     fn ranges(region: &Region) -> Vec<KeyRange> {
         vec![KeyRange {
@@ -29,17 +31,20 @@ impl StateMachine for Map {
         Bytes::from(format!("m{:020}", group.0))
     }
 
-    fn check(region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal> {
-        let Some(split) = command.iter().position(|byte| *byte == b'=') else {
-            return Err(Refusal::Malformed {
+    fn decode(command: &Bytes) -> Result<(Bytes, Bytes), Refusal> {
+        match command.iter().position(|byte| *byte == b'=') {
+            Some(split) => Ok((command.slice(..split), command.slice(split + 1..))),
+            None => Err(Refusal::Malformed {
                 problem: "there is no =",
-            });
-        };
-        let key = command.slice(..split);
-        match region.contains(&key) {
+            }),
+        }
+    }
+
+    fn check(region: &Arc<Region>, (key, _): &(Bytes, Bytes)) -> Result<(), Refusal> {
+        match region.contains(key) {
             true => Ok(()),
             false => Err(Refusal::KeyNotInRegion {
-                key,
+                key: key.clone(),
                 region: Arc::clone(region),
             }),
         }
@@ -53,15 +58,13 @@ impl StateMachine for Map {
         &mut self,
         _region: &Arc<Region>,
         _entry: EntryId,
-        command: &Bytes,
+        (key, value): (Bytes, Bytes),
         context: &mut ApplyContext<'_>,
     ) -> Result<Option<Bytes>, NeedsKeys> {
-        let split = command.iter().position(|byte| *byte == b'=');
-        let (key, value) = command.split_at(split.expect("it was checked"));
-        let key = engine_key(key);
+        let key = engine_key(&key);
         let before = context.get(&key)?;
         context.observe(key.clone(), ObservationKind::Put);
-        context.put(key, Bytes::copy_from_slice(&value[1..]));
+        context.put(key, value);
         Ok(before)
     }
 }

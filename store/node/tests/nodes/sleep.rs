@@ -17,7 +17,7 @@ async fn sleepers() -> Cluster {
         cluster.create(group, &[1, 2, 3]);
         cluster.put(group, "k", "first").await;
     }
-    cluster.asleep(&[1, 2, 3], GROUPS as usize).await;
+    cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
     cluster
 }
 
@@ -38,8 +38,8 @@ async fn idle_groups_cost_nothing_until_a_request_wakes_them() {
         let cluster = sleepers().await;
         let (messages, heartbeats) = sent(&cluster).await;
         // Nothing is to happen in this time; should a group wake, the wait ends early.
-        let mut asleep = cluster.node(1).asleep();
-        let woken = asleep.wait_for(|asleep| *asleep != GROUPS as usize);
+        let mut hibernating = cluster.node(1).hibernating();
+        let woken = hibernating.wait_for(|hibernating| *hibernating != GROUPS as usize);
         let woken = tokio::time::timeout(Duration::from_secs(2), woken).await;
         assert!(woken.is_err(), "a group woke by itself");
         let (messages_after, heartbeats_after) = sent(&cluster).await;
@@ -58,7 +58,7 @@ async fn idle_groups_cost_nothing_until_a_request_wakes_them() {
         let node = cluster.node(leader);
         let read = node.read(target(&node, 2), None).await;
         assert!(matches!(read, Outcome::Ok(Answer::Read(_))), "{read:?}");
-        cluster.asleep(&[1, 2, 3], GROUPS as usize).await;
+        cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
         cluster.end().await;
     })
     .await;
@@ -69,7 +69,7 @@ async fn sleepers_whose_leaders_store_dies_elect_another() {
     in_time(async {
         let mut cluster = sleepers().await;
         let old = cluster.leader(1).await;
-        cluster.asleep(&[1, 2, 3], GROUPS as usize).await;
+        cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
         cluster.kill(old).await;
         // Nobody asks for anything: the other stores notice by themselves.
         let others: Vec<u64> = (1..=3).filter(|store| *store != old).collect();
@@ -92,7 +92,7 @@ async fn sleepers_whose_leaders_store_dies_elect_another() {
         for group in 1..=GROUPS {
             cluster.holds(old, group, "k", "second").await;
         }
-        cluster.asleep(&[1, 2, 3], GROUPS as usize).await;
+        cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
         cluster.put(1, "k", "third").await;
         cluster.holds(old, 1, "k", "third").await;
         cluster.end().await;

@@ -45,17 +45,33 @@ pub(super) fn select(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-pub(super) fn auth(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn auth(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match arguments.words {
-        [_] => Err(Reply::error(NO_PASSWORD)),
-        [user, _] => authenticate(user).map(|()| Action::Answer(Reply::Simple("OK"))),
+        [_] if session.user.is_none() => Err(Reply::error(NO_PASSWORD)),
+        [user] | [user, _] => {
+            authenticate(user, session).map(|()| Action::Answer(Reply::Simple("OK")))
+        }
         _ => Err(syntax_error()),
     }
 }
 
-/// As in a Redis without passwords: its one user takes any.
-fn authenticate(user: &Bytes) -> Result<(), Reply> {
+pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match (arguments.subcommand().as_str(), arguments.words.len()) {
+        ("whoami", 1) => answer(Reply::text(
+            session.user.as_deref().unwrap_or("default").to_owned(),
+        )),
+        ("whoami", _) => Err(arguments.wrong_subcommand_arity()),
+        _ => Err(Reply::error(
+            "only ACL WHOAMI is served: manage users with `tinykv-ctl user`",
+        )),
+    }
+}
+
+/// The connection has checked the secret before the command is planned. Where nothing is protected, the default
+/// user takes any, as in a Redis without passwords.
+fn authenticate(user: &Bytes, session: &Session) -> Result<(), Reply> {
     match &user[..] {
+        _ if session.user.is_some() => Ok(()),
         b"default" => Ok(()),
         _ => Err(Reply::Error(
             "WRONGPASS invalid username-password pair or user is disabled.".to_owned(),
@@ -100,7 +116,7 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
         match words.as_slice() {
             [user, _, ..] if is(b"auth") => {
-                authenticate(user)?;
+                authenticate(user, session)?;
                 words.nth(1);
             }
             [wanted, ..] if is(b"setname") => {
@@ -190,7 +206,8 @@ fn description(session: &Session) -> String {
     let name = String::from_utf8_lossy(&session.name);
     let queued = session.queue.as_ref();
     let queued = queued.map_or(-1, |queue| queue.commands.len() as i64);
-    format!("id={id} name={name} flags=N db=0 multi={queued} user=default resp={protocol}\n")
+    let user = session.user.as_deref().unwrap_or("default");
+    format!("id={id} name={name} flags=N db=0 multi={queued} user={user} resp={protocol}\n")
 }
 
 /// A name without spaces and special characters.

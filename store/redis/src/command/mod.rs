@@ -43,6 +43,8 @@ pub(super) struct Session {
     pub(super) id: u64,
     /// Its name; empty until it gives one.
     pub(super) name: Bytes,
+    /// The user that it has proved to be.
+    pub(super) user: Option<String>,
     /// The version of the protocol it asked for last.
     pub(super) protocol: Protocol,
     /// What was sent since `MULTI`, up to `EXEC` or `DISCARD`.
@@ -176,7 +178,7 @@ pub(super) enum Call {
         /// What to tell.
         about: About,
     },
-    /// Steps on the keys of one region.
+    /// Steps that are taken as one.
     Transact {
         /// The steps.
         transaction: Transaction,
@@ -301,6 +303,14 @@ impl Call {
             Call::Execute { queue, .. } => Access::Write(queue.keys().cloned().collect()),
         }
     }
+}
+
+/// The name of a command as the table has it, or [`UNKNOWN`].
+pub(super) fn name(words: &[Bytes]) -> &'static str {
+    words
+        .first()
+        .and_then(|name| table::find(name))
+        .map_or(UNKNOWN, |spec| spec.name)
 }
 
 /// What to do for a command, and its name for the figures ([`UNKNOWN`] if it has none).

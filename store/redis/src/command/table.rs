@@ -96,7 +96,7 @@ pub(super) const TABLE: &[Spec] = table! {
         "substr" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a part of a value";
         "setrange" 4 SLOW_WRITE ONE_KEY updates::setrange, "Writes over a part of a value";
         "incrbyfloat" 3 WRITE ONE_KEY updates::incrbyfloat, "Adds to a decimal number, exactly to 17 places";
-        "msetnx" -3 SLOW_WRITE PAIRS updates::msetnx, "Stores several values of one region if none of the keys exists";
+        "msetnx" -3 SLOW_WRITE PAIRS updates::msetnx, "Stores several values if none of the keys exists";
         "lcs" -3 SLOW_READ TWO_KEYS updates::lcs, "Returns what two values have in common [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]";
     }
     generic {
@@ -117,9 +117,9 @@ pub(super) const TABLE: &[Spec] = table! {
         "scan" -2 SLOW_READ NO_KEY keys::scan, "Returns some keys and where to go on [MATCH pattern] [COUNT n] [TYPE t]";
         "keys" 2 SLOW_READ NO_KEY keys::keys, "Returns all keys that match a pattern";
         "randomkey" 1 SLOW_READ NO_KEY keys::random_key, "Returns any key";
-        "rename" 3 SLOW_WRITE TWO_KEYS keys::rename, "Gives a value another key of its region";
-        "renamenx" 3 SLOW_WRITE TWO_KEYS keys::renamenx, "Gives a value another key of its region if that does not exist";
-        "copy" -3 SLOW_WRITE TWO_KEYS keys::copy, "Stores a value under another key of its region too [DB 0] [REPLACE]";
+        "rename" 3 SLOW_WRITE TWO_KEYS keys::rename, "Gives a value another key";
+        "renamenx" 3 SLOW_WRITE TWO_KEYS keys::renamenx, "Gives a value another key if that does not exist";
+        "copy" -3 SLOW_WRITE TWO_KEYS keys::copy, "Stores a value under another key too [DB 0] [REPLACE]";
         "object" -2 SLOW_READ SECOND_WORD keys::object, "Tells how Redis would hold a value";
     }
     connection {
@@ -127,13 +127,14 @@ pub(super) const TABLE: &[Spec] = table! {
         "echo" 2 CONNECTION NO_KEY connection::echo, "Answers with what it was given";
         "hello" -1 CONNECTION NO_KEY connection::hello, "Chooses the version of the protocol";
         "select" 2 CONNECTION NO_KEY connection::select, "Chooses the database, of which there is one";
-        "auth" -2 CONNECTION NO_KEY connection::auth, "Takes any password of the user default: there are none";
+        "auth" -2 CONNECTION NO_KEY connection::auth, "Logs in with a user and its password, or with a token";
+        "acl" -2 CONNECTION NO_KEY connection::acl, "Tells the user of the connection (WHOAMI)";
         "client" -2 CONNECTION NO_KEY connection::client, "Names the connection, or tells about it";
         "reset" 1 CONNECTION NO_KEY connection::reset, "Takes back all that was set for the connection";
         "quit" -1 CONNECTION NO_KEY connection::quit, "Closes the connection";
     }
     transactions {
-        "multi" 1 CONNECTION NO_KEY transaction::multi, "Begins a transaction on the keys of one region";
+        "multi" 1 CONNECTION NO_KEY transaction::multi, "Begins a transaction";
         "exec" 1 CONNECTION NO_KEY transaction::exec, "Carries the transaction out, as a whole or not at all";
         "discard" 1 CONNECTION NO_KEY transaction::discard, "Ends a transaction that is not wanted any more";
         "watch" -2 CONNECTION ALL_KEYS transaction::watch, "Lets the next transaction fail if these keys are other ones by then";

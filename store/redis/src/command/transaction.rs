@@ -79,11 +79,15 @@ impl Queue {
 
     /// The keys of its steps.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        let steps = self.commands.iter().flat_map(|command| match command {
+        self.steps().flat_map(Step::keys)
+    }
+
+    /// The steps of all its commands.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.commands.iter().flat_map(|command| match command {
             Queued::Answer(_) => &[][..],
             Queued::Steps { steps, .. } => &steps[..],
-        });
-        steps.flat_map(Step::keys)
+        })
     }
 
     /// It will not be carried out, so nothing of it is kept.

@@ -1,7 +1,7 @@
 //! What becomes of two regions, and what is remembered of it.
 
 use bytes::Bytes;
-use tinykv_raft::PeerId;
+use tinykv_raft::{LogIndex, PeerId, Term};
 
 use super::*;
 use crate::machine::{ApplyContext, KeyRange, NeedsKeys, ReadError, Reader};
@@ -13,6 +13,7 @@ struct Machine;
 
 impl StateMachine for Machine {
     type Reply = ();
+    type Command = ();
 
     fn ranges(_: &Region) -> Vec<KeyRange> {
         Vec::new()
@@ -22,7 +23,11 @@ impl StateMachine for Machine {
         Bytes::new()
     }
 
-    fn check(_: &std::sync::Arc<Region>, _: &Bytes) -> Result<(), Refusal> {
+    fn decode(_: &Bytes) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn check(_: &std::sync::Arc<Region>, (): &()) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -42,7 +47,7 @@ impl StateMachine for Machine {
         &mut self,
         _: &std::sync::Arc<Region>,
         _: EntryId,
-        _: &Bytes,
+        (): (),
         _: &mut ApplyContext<'_>,
     ) -> Result<(), NeedsKeys> {
         Ok(())
@@ -154,7 +159,7 @@ fn a_state_beyond_the_named_epoch_tells_which_it_was() {
 }
 
 #[test]
-fn an_heir_answers_for_whom_it_has_absorbed() {
+fn a_merge_target_answers_for_whom_it_has_absorbed() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "t", 8));
     let merge_target = state(3, "t", "", 2);
     let with_both = absorb(&merge_target, &absorb(&right, &left));

@@ -209,7 +209,11 @@ impl<S: StateMachine> Replica<S> {
         if !state.open {
             return Ok(Progress::Done(Err(Refusal::NotOpen)));
         }
-        if let Err(refusal) = S::check(&self.region, body)
+        let command = match S::decode(body) {
+            Ok(command) => command,
+            Err(refusal) => return Ok(Progress::Done(Err(refusal))),
+        };
+        if let Err(refusal) = S::check(&self.region, &command)
             && !is_blind
         {
             return Ok(Progress::Done(Err(refusal)));
@@ -225,7 +229,9 @@ impl<S: StateMachine> Replica<S> {
             state: &state,
             staged: Staged::default(),
         };
-        let result = self.machine.apply(&self.region, entry, body, &mut context);
+        let result = self
+            .machine
+            .apply(&self.region, entry, command, &mut context);
         let staged = context.staged;
         match result {
             Ok(reply) => {
@@ -249,10 +255,11 @@ impl<S: StateMachine> Replica<S> {
         self.overlay.commit(staged.writes, &mut run.effects.apply);
         if let Some(machine) = staged.machine {
             self.is_state_dirty = true;
-            self.set_state(RegionState {
+            let state = self.set_state(RegionState {
                 machine,
                 ..state.clone()
             });
+            run.announce(RegionChange::Machine(state));
         }
         if run.config.observe && !staged.observed.is_empty() {
             run.effects.observed.push(Observed {

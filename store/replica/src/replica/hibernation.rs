@@ -6,7 +6,7 @@ use std::time::Duration;
 use tinykv_raft::{LogIndex, MessageBody, PeerId, Role, Term};
 
 use super::Replica;
-use crate::event::{PeerBody, PeerMessage, Rest};
+use crate::event::{HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::StateMachine;
 use crate::region::{Peer, StoreId};
 use crate::run::Run;
@@ -37,7 +37,7 @@ pub(super) struct IdleState {
 
 impl<S: StateMachine> Replica<S> {
     /// Whether it needs no ticks.
-    pub(crate) fn is_asleep(&self) -> bool {
+    pub(crate) fn is_hibernating(&self) -> bool {
         self.raft.is_hibernating() && self.is_at_rest()
     }
 
@@ -68,13 +68,13 @@ impl<S: StateMachine> Replica<S> {
         let Some(limit) = limit.filter(|_| !is_ending) else {
             return BTreeSet::new();
         };
-        let is_asleep = self.raft.is_hibernating();
+        let is_hibernating = self.raft.is_hibernating();
         if self.is_leader() {
-            let is_watching = is_asleep || self.rest.idle_ticks >= limit;
+            let is_watching = is_hibernating || self.rest.idle_ticks >= limit;
             let others = self.others().filter(|_| is_watching);
             others.map(|peer| peer.store).collect()
         } else {
-            let is_watching = is_asleep || self.rest.watch_ticks > 0;
+            let is_watching = is_hibernating || self.rest.watch_ticks > 0;
             let leader = self.leader().filter(|_| is_watching);
             leader.map(|peer| peer.store).into_iter().collect()
         }
@@ -108,7 +108,7 @@ impl<S: StateMachine> Replica<S> {
         if is_due && self.is_leader() && self.raft.may_hibernate() && self.are_others_fresh(run) {
             let term = self.raft.term();
             self.rest.agreed.clear();
-            self.tell_others(Rest::Ask { term, last }, run);
+            self.tell_others(HibernationMessage::Ask { term, last }, run);
             self.sleep_if_agreed(term, last, run);
         }
     }
@@ -117,39 +117,44 @@ impl<S: StateMachine> Replica<S> {
         self.others().all(|peer| run.fresh.contains(&peer.store))
     }
 
-    fn tell_others(&self, rest: Rest, run: &mut Run<'_, S::Reply>) {
+    fn tell_others(&self, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
         for peer in self.others() {
             self.tell(peer, rest, run);
         }
     }
 
-    pub(super) fn tell(&self, peer: Peer, rest: Rest, run: &mut Run<'_, S::Reply>) {
-        let message = self.envelope(peer, PeerBody::Rest(rest));
+    pub(super) fn tell(&self, peer: Peer, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
+        let message = self.envelope(peer, PeerBody::Hibernation(rest));
         run.effects.messages.push(message);
     }
 
-    pub(super) fn on_rest(&mut self, from: Peer, rest: Rest, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn on_rest(
+        &mut self,
+        from: Peer,
+        rest: HibernationMessage,
+        run: &mut Run<'_, S::Reply>,
+    ) {
         match rest {
-            Rest::Ask { term, last } => {
+            HibernationMessage::Ask { term, last } => {
                 if self.agrees(from, term, last, run) {
                     self.rest.watch_ticks = WATCH_TICKS;
                     if run.fresh.contains(&from.store) {
-                        self.tell(from, Rest::Agree { term, last }, run);
+                        self.tell(from, HibernationMessage::Agree { term, last }, run);
                     }
                 }
             }
-            Rest::Agree { term, last } => {
+            HibernationMessage::Agree { term, last } => {
                 self.rest.agreed.insert(from.id);
                 self.sleep_if_agreed(term, last, run);
             }
-            Rest::Sleep { term, last } => {
+            HibernationMessage::Sleep { term, last } => {
                 if self.agrees(from, term, last, run) && run.fresh.contains(&from.store) {
                     self.raft.hibernate();
                 }
             }
-            Rest::Wake if self.is_leader() => self.raft.wake(run.now),
-            Rest::Wake => self.tell(from, Rest::Disown, run),
-            Rest::Disown => {
+            HibernationMessage::Wake if self.is_leader() => self.raft.wake(run.now),
+            HibernationMessage::Wake => self.tell(from, HibernationMessage::Disown, run),
+            HibernationMessage::Disown => {
                 if !self.is_leader() && self.raft.leader() == Some(from.id) {
                     self.on_leader_dead(Duration::ZERO, from.store, run);
                 }
@@ -180,12 +185,12 @@ impl<S: StateMachine> Replica<S> {
             .others()
             .all(|peer| self.rest.agreed.contains(&peer.id));
         if is_as_asked && is_agreed && self.are_others_fresh(run) && self.raft.hibernate() {
-            self.tell_others(Rest::Sleep { term, last }, run);
+            self.tell_others(HibernationMessage::Sleep { term, last }, run);
             self.dismiss_again(run);
         }
     }
 
-    /// A client wants something. A leader wakes by what it does for it; who follows asleep does not
+    /// A client wants something. A leader wakes by what it does for it; a hibernating follower does not
     /// know whether its leader still leads.
     pub(super) fn on_use(&mut self, run: &mut Run<'_, S::Reply>) {
         self.rest.is_used = true;
@@ -205,12 +210,12 @@ impl<S: StateMachine> Replica<S> {
         }
         self.raft.wake(run.now);
         if let Some(leader) = self.leader() {
-            self.tell(leader, Rest::Wake, run);
+            self.tell(leader, HibernationMessage::Wake, run);
         }
     }
 
     /// Before a message is stepped: a sleeping peer waits for no leader that asks for its vote.
-    pub(super) fn is_asked_asleep(&mut self, message: &PeerMessage) -> bool {
+    pub(super) fn is_asked_hibernating(&mut self, message: &PeerMessage) -> bool {
         let PeerBody::Raft(raft) = &message.body else {
             return false;
         };
@@ -234,7 +239,7 @@ impl<S: StateMachine> Replica<S> {
     /// A leader that cannot go on says so to those who may sleep under it.
     pub(super) fn disown(&self, run: &mut Run<'_, S::Reply>) {
         if self.is_leader() {
-            self.tell_others(Rest::Disown, run);
+            self.tell_others(HibernationMessage::Disown, run);
         }
     }
 

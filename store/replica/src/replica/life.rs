@@ -124,52 +124,17 @@ impl Life {
 
     /// Whether requests and leases may rest on its data.
     pub(crate) fn may_serve(&self) -> bool {
-        match self {
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::PendingRemoval => true,
-            Life::Creating(Origin::Split)
-            | Life::AwaitingSplit
-            | Life::Installing(_)
-            | Life::Stopped(_)
-            | Life::Removing(_)
-            | Life::Damaged(_) => false,
-        }
+        self.takes_part() && !matches!(self, Life::Installing(_))
     }
 
     /// Whether committed entries may be applied.
     pub(crate) fn may_apply(&self) -> bool {
-        match self {
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Uninitialized
-            | Life::Active
-            | Life::PendingRemoval => true,
-            Life::Creating(Origin::Split)
-            | Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Installing(_)
-            | Life::Stopped(_)
-            | Life::Removing(_)
-            | Life::Damaged(_) => false,
-        }
+        self.may_serve() && !matches!(self, Life::Initializing)
     }
 
     /// Whether it may hibernate.
     pub(crate) fn may_sleep(&self) -> bool {
-        match self {
-            Life::Active => true,
-            Life::Creating(_)
-            | Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Installing(_)
-            | Life::Stopped(_)
-            | Life::PendingRemoval
-            | Life::Removing(_)
-            | Life::Damaged(_) => false,
-        }
+        matches!(self, Life::Active)
     }
 
     /// Whether messages of other peers reach it. A damaged peer hears that it was removed.

@@ -21,7 +21,7 @@ use crate::effects::RegionChange;
 use crate::event::Birth;
 use crate::machine::{ReadError, StateMachine};
 use crate::outcome::{Doubt, Outcome, Refusal};
-use crate::record::{BirthRecord, TombstoneRecord};
+use crate::record::{BirthRecord, SplitPoint, TombstoneRecord};
 use crate::region::{FIRST_ENTRY, Peer, Region, RegionState};
 use crate::run::{Durable, Run};
 use crate::shard::RecoveredReplica;
@@ -33,29 +33,58 @@ impl<S: StateMachine> Replica<S> {
         machine: S,
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
+        let initial = founding(&birth.state, run.now);
+        let mut replica = Replica::create(birth, None, initial, machine, run);
+        replica.is_state_dirty = true;
+        replica.restore(run);
+        replica
+    }
+
+    /// A peer with the first state of its region. Its birth is recorded in this run.
+    pub(super) fn create(
+        birth: Birth,
+        parent: Option<SplitPoint>,
+        initial: Initial,
+        machine: S,
+        run: &mut Run<'_, S::Reply>,
+    ) -> Replica<S> {
         let Birth { peer, state } = birth;
-        let group = state.region.id;
-        let initial = founding(&state, run.now);
         let record = BirthRecord {
             peer,
             epoch: state.region.epoch,
             start: state.region.start.clone(),
             state: Some(state.clone()),
-            parent: None,
+            parent,
             may_have_lived: false,
         };
+        let origin = match parent {
+            Some(_) => Origin::Split,
+            None => Origin::Bootstrap,
+        };
+        let group = state.region.id;
+        let mut replica = Replica::create_recorded(group, &record, origin, initial, machine, run);
+        replica.parent = parent;
+        replica.set_state(state);
+        replica
+    }
+
+    fn create_recorded(
+        group: GroupId,
+        birth: &BirthRecord,
+        origin: Origin,
+        initial: Initial,
+        machine: S,
+        run: &mut Run<'_, S::Reply>,
+    ) -> Replica<S> {
         run.record(Record::Birth {
             group,
-            birth: record.encode(),
+            birth: birth.encode(),
             hard_state: initial.hard_state,
-            truncated: FIRST_ENTRY,
+            truncated: initial.truncated,
         });
-        let life = Life::Creating(Origin::Bootstrap);
-        let mut replica = Replica::with(group, &record, life, initial, machine, run.config);
+        let life = Life::Creating(origin);
+        let replica = Replica::with(group, birth, life, initial, machine, run.config);
         replica.await_durable(Durable::Birth, run);
-        replica.set_state(state);
-        replica.is_state_dirty = true;
-        replica.restore(run);
         replica
     }
 
@@ -68,15 +97,8 @@ impl<S: StateMachine> Replica<S> {
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
         let initial = Initial::new(Configuration::default(), run.now);
-        run.record(Record::Birth {
-            group,
-            birth: birth.encode(),
-            hard_state: initial.hard_state,
-            truncated: initial.truncated,
-        });
-        let life = Life::Creating(Origin::Message);
-        let mut replica = Replica::with(group, birth, life, initial, machine, run.config);
-        replica.await_durable(Durable::Birth, run);
+        let origin = Origin::Message;
+        let mut replica = Replica::create_recorded(group, birth, origin, initial, machine, run);
         if let Err(error) = check_new(birth) {
             replica.on_damage(error, run);
         }
@@ -152,7 +174,7 @@ impl<S: StateMachine> Replica<S> {
                 replica.restore(run);
             }
             Some(state) => drop(replica.set_state(state)),
-            None => {}
+            None => replica.announce_leader(run),
         }
         replica
     }
@@ -370,8 +392,8 @@ fn raft_config(group: GroupId, peer: Peer, config: &ShardConfig) -> tinykv_raft:
         in_flight_messages_max: config.in_flight_messages_max,
         uncommitted_bytes_max: config.uncommitted_bytes_max,
         memory_bytes_max: config.memory_bytes_max,
-        promise: config.promise,
-        willingness: config.willingness,
+        vote_hold: config.vote_hold,
+        leader_priority: config.leader_priority,
         ..tinykv_raft::Config::new(peer.id, seed)
     }
 }

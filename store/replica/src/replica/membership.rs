@@ -12,7 +12,7 @@ use tinykv_wal::Record;
 
 use super::{NON_MEMBERS_MAX, Replica};
 use crate::command::{MembershipContext, PeerChange};
-use crate::event::{PeerBody, PeerMessage, Rest};
+use crate::event::{HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::{ReadError, StateMachine};
 use crate::outcome::{BusyReason, MembershipRefusal, Refusal};
 use crate::region::{Peer, PeerRole, Region, RegionEpoch, RegionState, RoutingRange};
@@ -154,7 +154,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.is_leader() {
             self.dismissing.clear();
             for removed in std::mem::take(&mut self.dismissed) {
-                self.tell(removed, Rest::Disown, run);
+                self.tell(removed, HibernationMessage::Disown, run);
             }
         } else if self.raft.may_dismiss() {
             for removed in std::mem::take(&mut self.dismissing) {

@@ -115,18 +115,7 @@ impl<S: StateMachine> Replica<S> {
         epoch: RegionEpoch,
         run: &Run<'_, S::Reply>,
     ) -> Result<(), Refusal> {
-        if self.transfer.is_some() {
-            return Err(busy(run.config, BusyReason::Transferring));
-        }
-        if epoch != self.region.epoch {
-            return Err(self.epoch_not_match());
-        }
-        if self.raft.is_membership_pending() || self.region.is_joint() {
-            return Err(busy(run.config, BusyReason::MembershipPending));
-        }
-        if self.proposed_split.is_some() || self.splitting.is_some() {
-            return Err(busy(run.config, BusyReason::Splitting));
-        }
+        self.admit_reshaping(epoch, run)?;
         if self.is_frozen() || self.is_verdict_pending() || self.merging.absorbing.is_some() {
             return Err(busy(run.config, BusyReason::Merging));
         }
@@ -340,7 +329,9 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn may_be_looked_for(&self, range_owners: &RangeOwners) -> bool {
         let merge_target = self.merging.unwanted_for.as_ref();
         merge_target.is_some_and(|merge_target| match &merge_target.start {
-            Some(start) => range_owners.is_held_by_elder(start, merge_target.group, self.group),
+            Some(start) => {
+                range_owners.is_held_by_older_region(start, merge_target.group, self.group)
+            }
             None => true,
         })
     }

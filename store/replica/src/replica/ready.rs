@@ -149,8 +149,10 @@ impl<S: StateMachine> Replica<S> {
         self.announce_leader(run);
     }
 
+    /// Tells the store who leads. A peer that waits for its first snapshot is known to the store by this
+    /// alone, and has to be known: its region may go on without it.
     pub(super) fn announce_leader(&self, run: &mut Run<'_, S::Reply>) {
-        if self.life.is_recorded() && self.state.is_some() {
+        if self.life.is_recorded() {
             run.announce(RegionChange::Leader {
                 group: self.group,
                 peer: self.peer.id,

@@ -10,7 +10,7 @@ use super::life::{Damage, Life, Origin};
 use super::{InstallStage, NON_MEMBERS_MAX, Replica};
 use crate::command::is_readable;
 use crate::effects::{DropReason, EntryFetch, RegionChange};
-use crate::event::{MergeWord, PeerBody, PeerMessage, Rest};
+use crate::event::{HibernationMessage, MergeWord, PeerBody, PeerMessage};
 use crate::machine::{ReadError, StateMachine};
 use crate::outcome::{Doubt, Outcome, Refusal};
 use crate::region::{Peer, RegionEpoch, StoreId};
@@ -42,8 +42,8 @@ impl<S: StateMachine> Replica<S> {
             return Ok(());
         }
         if self.life.is_damaged() {
-            if let PeerBody::Rest(Rest::Wake) = message.body {
-                self.on_rest(message.from, Rest::Wake, run);
+            if let PeerBody::Hibernation(HibernationMessage::Wake) = message.body {
+                self.on_rest(message.from, HibernationMessage::Wake, run);
             }
             // It is somebody to ask.
             self.remember(message.from);
@@ -65,11 +65,11 @@ impl<S: StateMachine> Replica<S> {
                 return Err(DropReason::NotMember);
             }
         }
-        if let PeerBody::Rest(rest) = message.body {
+        if let PeerBody::Hibernation(rest) = message.body {
             self.on_rest(message.from, rest, run);
             return Ok(());
         }
-        let is_asked_asleep = self.is_asked_asleep(&message);
+        let is_asked_hibernating = self.is_asked_hibernating(&message);
         let raft = match message.body {
             PeerBody::Raft(raft) => raft,
             PeerBody::Merge(word) => {
@@ -85,7 +85,7 @@ impl<S: StateMachine> Replica<S> {
         self.remember(message.from);
         let from = raft.from;
         self.raft.step(raft, run.now).map_err(DropReason::Refused)?;
-        if is_asked_asleep {
+        if is_asked_hibernating {
             self.wake_with_leader(run);
         }
         if self.raft.leader() == Some(from) {
@@ -126,7 +126,10 @@ impl<S: StateMachine> Replica<S> {
         let asks = match &message.body {
             PeerBody::Probe => true,
             PeerBody::Raft(raft) => matches!(raft.body, MessageBody::VoteRequest(_)),
-            PeerBody::Gone | PeerBody::AskedBy(_) | PeerBody::Rest(_) | PeerBody::Merge(_) => false,
+            PeerBody::Gone
+            | PeerBody::AskedBy(_)
+            | PeerBody::Hibernation(_)
+            | PeerBody::Merge(_) => false,
         };
         let leader = self.leader().filter(|leader| leader.id != self.peer.id);
         if let (true, Some(leader)) = (asks, leader) {
@@ -256,6 +259,9 @@ impl<S: StateMachine> Replica<S> {
             | Life::Damaged(Damage::Waiting | Damage::Stopped(_) | Damage::Removing(_)) => return,
         };
         self.become_(next);
+        if self.life.awaits_split() {
+            return;
+        }
         if let Some(state) = self.state.clone().filter(|_| is_founder) {
             // Only now: an engine that knows the group while the log does not would be a riddle.
             self.write_applied(run);
@@ -263,8 +269,8 @@ impl<S: StateMachine> Replica<S> {
                 peer: self.peer.id,
                 state,
             });
-            self.announce_leader(run);
         }
+        self.announce_leader(run);
     }
 
     pub(crate) fn on_ready_durable(&mut self, number: ReadyNumber) {

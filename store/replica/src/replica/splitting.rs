@@ -8,20 +8,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_lsm::OriginId;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{EntryId, GroupId, Initial, LogIndex, ProposeError};
-use tinykv_wal::Record;
+use tinykv_raft::{EntryId, GroupId, Initial, LogIndex};
 
 use super::Replica;
 use super::applying::Progress;
-use super::life::{Life, Origin};
+use super::life::Life;
 use super::lifecycle::founding;
+use crate::command::AdminCommand;
 use crate::effects::RegionChange;
 use crate::event::Birth;
 use crate::machine::{ReadError, StateMachine};
 use crate::outcome::{Answer, BusyReason, Refusal};
-use crate::record::{BirthRecord, SplitPoint};
+use crate::record::SplitPoint;
 use crate::region::{FIRST_ENTRY, Region, RegionEpoch, RegionState};
-use crate::run::{Durable, Run, busy};
+use crate::run::{Run, busy};
 use crate::split::{SplitIds, parts_of};
 
 /// A split that this leader proposed and has not applied. The lease is not renewed meanwhile.
@@ -51,6 +51,22 @@ impl<S: StateMachine> Replica<S> {
         ids: Vec<SplitIds>,
         run: &Run<'_, S::Reply>,
     ) -> Result<EntryId, Refusal> {
+        self.admit_reshaping(epoch, run)?;
+        parts_of(&self.region, &keys, &ids).map_err(Refusal::Split)?;
+        let entry = self.propose_command(epoch, &AdminCommand::Split { keys, ids }, run)?;
+        self.proposed_split = Some(ProposedSplit {
+            entry,
+            lease_until: self.published.map(|cell| cell.valid_until),
+        });
+        Ok(entry)
+    }
+
+    /// What a split and every step of a merge ask of the leader that proposes them.
+    pub(super) fn admit_reshaping(
+        &self,
+        epoch: RegionEpoch,
+        run: &Run<'_, S::Reply>,
+    ) -> Result<(), Refusal> {
         if self.transfer.is_some() {
             return Err(busy(run.config, BusyReason::Transferring));
         }
@@ -63,16 +79,7 @@ impl<S: StateMachine> Replica<S> {
         if self.proposed_split.is_some() || self.splitting.is_some() {
             return Err(busy(run.config, BusyReason::Splitting));
         }
-        parts_of(&self.region, &keys, &ids).map_err(Refusal::Split)?;
-        let command = crate::command::AdminCommand::Split { keys, ids };
-        let encoded = crate::command::Command::admin(epoch, &command).into_encoded();
-        let proposed = self.raft.propose(encoded);
-        let entry = proposed.map_err(|error: ProposeError| self.refusal_of(&error, run))?;
-        self.proposed_split = Some(ProposedSplit {
-            entry,
-            lease_until: self.published.map(|cell| cell.valid_until),
-        });
-        Ok(entry)
+        Ok(())
     }
 
     /// How far a lease may reach, given a split that is proposed and not applied: whoever has
@@ -237,32 +244,11 @@ impl<S: StateMachine> Replica<S> {
         machine: S,
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
-        let Birth { peer, state } = birth;
-        let group = state.region.id;
         let initial = Initial {
             birth: tinykv_raft::Birth::Split,
-            ..founding(&state, run.now)
+            ..founding(&birth.state, run.now)
         };
-        let record = BirthRecord {
-            peer,
-            epoch: state.region.epoch,
-            start: state.region.start.clone(),
-            state: Some(state.clone()),
-            parent: Some(parent),
-            may_have_lived: false,
-        };
-        run.record(Record::Birth {
-            group,
-            birth: record.encode(),
-            hard_state: initial.hard_state,
-            truncated: FIRST_ENTRY,
-        });
-        let life = Life::Creating(Origin::Split);
-        let mut replica = Replica::with(group, &record, life, initial, machine, run.config);
-        replica.parent = Some(parent);
-        replica.await_durable(Durable::Birth, run);
-        replica.set_state(state);
-        replica
+        Replica::create(birth, Some(parent), initial, machine, run)
     }
 
     pub(crate) fn parent(&self) -> Option<SplitPoint> {

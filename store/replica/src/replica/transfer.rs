@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tinykv_raft::{PeerId, Role, Term, Willingness};
+use tinykv_raft::{LeaderPriority, PeerId, Role, Term};
 
 use super::Replica;
 use crate::machine::StateMachine;
@@ -32,13 +32,17 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The store wants to lead, or does not.
-    pub(crate) fn set_willingness(&mut self, willingness: Willingness, run: &Run<'_, S::Reply>) {
+    pub(crate) fn set_leader_priority(
+        &mut self,
+        leader_priority: LeaderPriority,
+        run: &Run<'_, S::Reply>,
+    ) {
         if self.life.is_damaged() {
             return;
         }
-        self.raft.set_willingness(willingness);
-        if self.is_leader() && willingness == Willingness::Reluctant {
-            // Asleep it would hand over to nobody.
+        self.raft.set_leader_priority(leader_priority);
+        if self.is_leader() && leader_priority == LeaderPriority::Last {
+            // A hibernating peer would hand over to nobody.
             self.raft.wake(run.now);
         }
     }

@@ -62,7 +62,7 @@ impl<S: StateMachine> Shard<S> {
     /// Something happened to this group, which may be gone.
     pub(super) fn note_sleep(&mut self, group: GroupId) {
         let replica = self.replicas.get(&group);
-        match replica.is_some_and(|replica| !replica.is_asleep()) {
+        match replica.is_some_and(|replica| !replica.is_hibernating()) {
             true => self.sleepers.awake.insert(group),
             false => self.sleepers.awake.remove(&group),
         };
@@ -72,7 +72,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Groups that need no ticks.
-    pub fn asleep(&self) -> usize {
+    pub fn hibernating(&self) -> usize {
         self.replicas.len() - self.sleepers.awake.len()
     }
 

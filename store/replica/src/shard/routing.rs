@@ -10,7 +10,7 @@ use tinykv_wal::Record;
 
 use super::Shard;
 use crate::effects::{DropReason, PersistToken};
-use crate::event::{AdminRequest, Birth, Event, PeerBody, PeerMessage, Rest};
+use crate::event::{AdminRequest, Birth, Event, HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::StateMachine;
 use crate::outcome::{Doubt, Refusal, WaiterId};
 use crate::region::{Peer, RegionEpoch, StoreId};
@@ -102,9 +102,9 @@ impl<S: StateMachine> Shard<S> {
                 run.fresh.insert(store);
             }
             Event::StoreLost(store) => self.on_store_lost(store, run),
-            Event::SetWillingness(willingness) => {
+            Event::SetLeaderPriority(leader_priority) => {
                 for (group, replica) in &mut self.replicas {
-                    replica.set_willingness(willingness, run);
+                    replica.set_leader_priority(leader_priority, run);
                     self.touched.insert(*group);
                 }
             }
@@ -238,7 +238,7 @@ impl<S: StateMachine> Shard<S> {
             }
             Err(reason) => {
                 match message.body {
-                    PeerBody::Rest(Rest::Wake) => self.disown(message, run),
+                    PeerBody::Hibernation(HibernationMessage::Wake) => self.disown(message, run),
                     PeerBody::Merge(_) => {}
                     _ => self.tell_of_merge(&message, run),
                 }
@@ -256,14 +256,14 @@ impl<S: StateMachine> Shard<S> {
                 epoch: RegionEpoch::default(),
                 keep_after: LogIndex(0),
                 range: None,
-                body: PeerBody::Rest(Rest::Disown),
+                body: PeerBody::Hibernation(HibernationMessage::Disown),
                 ..message
             });
         }
     }
 
     /// The peer a message is for. A leader's message may call it into life; a message for a
-    /// younger peer than lives here says that the elder was removed.
+    /// younger peer than lives here says that the older one was removed.
     pub(super) fn addressee(
         &mut self,
         message: &PeerMessage,

@@ -52,11 +52,11 @@ impl<S: StateMachine> Shard<S> {
     ) {
         let group = found.group;
         let nobody = Peer::learner(PeerId(0), self.config.store);
-        let elder = self
+        let known = self
             .tombstones
             .remove(&group)
             .map(|tombstone| tombstone.record);
-        let elder = elder.unwrap_or(TombstoneRecord {
+        let known = known.unwrap_or(TombstoneRecord {
             peer: nobody,
             leftover: None,
             parent: None,
@@ -66,12 +66,12 @@ impl<S: StateMachine> Shard<S> {
         let merged_into = match stored.as_ref().map(|state| &state.merges.phase) {
             Some(MergePhase::Merged { into }) => Some(into.clone()),
             Some(MergePhase::Apart | MergePhase::Frozen(_)) => None,
-            None => elder.merged_into,
+            None => known.merged_into,
         };
         let record = TombstoneRecord {
-            leftover: stored.map(|state| state.region).or(elder.leftover),
+            leftover: stored.map(|state| state.region).or(known.leftover),
             merged_into,
-            ..elder
+            ..known
         };
         let is_own = record.merged_into.is_none();
         let left = record.leftover.as_ref().filter(|_| is_own);

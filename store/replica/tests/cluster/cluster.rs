@@ -66,7 +66,7 @@ pub(crate) struct Figures {
     pub(crate) overtaken: usize,
     /// Messages of groups.
     pub(crate) messages: usize,
-    /// Groups that fell asleep.
+    /// Groups that began to hibernate.
     pub(crate) slept: usize,
     /// Replicas that were compared with another at one entry.
     pub(crate) compared: usize,
@@ -239,17 +239,17 @@ impl Cluster {
 
     fn found_group(&mut self, id: GroupId, founders: u64) {
         let mut free: Vec<u64> = (1..=self.stores.len() as u64).collect();
-        let mut homes = Vec::new();
+        let mut stores = Vec::new();
         for _ in 0..founders {
-            homes.push(free.remove(self.random.below(free.len() as u64) as usize));
+            stores.push(free.remove(self.random.below(free.len() as u64) as usize));
         }
-        self.found_group_on(id, &homes);
+        self.found_group_on(id, &stores);
     }
 
-    fn found_group_on(&mut self, id: GroupId, homes: &[u64]) {
+    fn found_group_on(&mut self, id: GroupId, stores: &[u64]) {
         let edge = |at: u64| Bytes::from(format!("g{at}"));
         let mut peers = Vec::new();
-        for home in homes.iter().copied() {
+        for home in stores.iter().copied() {
             peers.push(Peer::voter(PeerId(self.next_peer), StoreId(home)));
             self.next_peer += 1;
         }
@@ -262,7 +262,7 @@ impl Cluster {
         };
         let state = RegionState {
             region,
-            open: homes.len() > 1,
+            open: stores.len() > 1,
             machine: Bytes::new(),
             ..RegionState::default()
         };

@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId, HardState, LogIndex, PeerId, Term, TermStart, VoteKind};
 use tinykv_replica::{
-    BirthRecord, DropReason, Effects, Event, FIRST_ENTRY, KeyRange, Lookup, Outcome, Peer,
-    PeerBody, PeerMessage, ReadError, Reader, RecoveredReplica, RecoveredTombstone, Refusal,
-    RegionEpoch, RegionState, Rest, RoutingRange, Shard, ShardConfig, SplitPoint, StateMachine,
+    BirthRecord, DropReason, Effects, Event, FIRST_ENTRY, HibernationMessage, KeyRange, Lookup,
+    Outcome, Peer, PeerBody, PeerMessage, ReadError, Reader, RecoveredReplica, RecoveredTombstone,
+    Refusal, RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig, SplitPoint, StateMachine,
     TombstoneRecord,
 };
 use tinykv_wal::{Record, RecoveredGroup};
 
 use crate::endings::{LATE, OTHER, append, proposal, read, said, vote};
 use crate::lists::{Lists, data_key};
-use crate::single::{GROUP, HERE, Single, is_buried, message, state};
+use crate::single::{GROUP, HERE, Single, is_destroyed, message, state};
 
 const CHILD: GroupId = GroupId(8);
 const GRANDCHILD: GroupId = GroupId(9);
@@ -140,9 +140,16 @@ fn peer_with_a_damaged_log_is_reported_and_never_votes_again() {
     let status = single.shard.status(GROUP).expect("it lives here, in a way");
     assert!(status.damaged);
     // Who sleeps under it is told not to wait.
-    let wake = message(OTHER, RegionEpoch::FIRST, PeerBody::Rest(Rest::Wake));
+    let wake = message(
+        OTHER,
+        RegionEpoch::FIRST,
+        PeerBody::Hibernation(HibernationMessage::Wake),
+    );
     let effects = single.run(Event::Message(wake));
-    assert_eq!(effects.messages[0].body, PeerBody::Rest(Rest::Disown));
+    assert_eq!(
+        effects.messages[0].body,
+        PeerBody::Hibernation(HibernationMessage::Disown)
+    );
 }
 
 /// Whom a damaged peer asks in so many ticks, in which it does nothing else.
@@ -167,7 +174,7 @@ fn a_damaged_peer_asks_now_and_then_whether_it_was_removed() {
     assert!((4..=40).contains(&questions.len()), "{questions:?}");
     assert!(questions.iter().all(|peer| *peer == OTHER));
     let gone = message(OTHER, LATER, PeerBody::Gone);
-    assert!(is_buried(&single.run(Event::Message(gone))));
+    assert!(is_destroyed(&single.run(Event::Message(gone))));
 }
 
 #[test]
@@ -221,12 +228,12 @@ fn a_peer_whose_birth_is_lost_is_known_from_its_region() {
 }
 
 #[test]
-fn what_nobody_can_be_told_of_is_buried_without_a_name() {
+fn what_nobody_can_be_told_of_is_destroyed_without_a_name() {
     let found = without_birth(GROUP, 0);
     let (mut single, effects) = restart(vec![found], Vec::new(), &States::default());
     assert!(effects.damaged.is_empty(), "there is no peer to report");
-    let buried = tombstone_of(&effects);
-    assert_eq!((buried.peer.id, buried.leftover), (PeerId(0), None));
+    let destroyed = tombstone_of(&effects);
+    assert_eq!((destroyed.peer.id, destroyed.leftover), (PeerId(0), None));
     // Nobody is born before it is durable that the remains are gone.
     let younger = Peer::learner(PeerId(90), HERE.store);
     let early = single.run(first_word(GROUP, younger));
@@ -239,11 +246,11 @@ fn what_nobody_can_be_told_of_is_buried_without_a_name() {
 }
 
 #[test]
-fn who_is_buried_without_a_name_leaves_its_keys_and_its_elders_grave() {
+fn who_is_destroyed_without_a_name_leaves_its_keys_and_its_predecessors_tombstone() {
     // The engine has the region of a time after its own removal.
     let elsewhere = state(&[OTHER]).encode();
     let engine = States(BTreeMap::from([(Lists::state_key(GROUP), elsewhere)]));
-    let elder = TombstoneRecord {
+    let older = TombstoneRecord {
         peer: HERE,
         leftover: None,
         parent: None,
@@ -251,17 +258,17 @@ fn who_is_buried_without_a_name_leaves_its_keys_and_its_elders_grave() {
     };
     let dead = RecoveredTombstone {
         group: GROUP,
-        payload: elder.encode(),
+        payload: older.encode(),
     };
     let (mut single, effects) = restart(vec![without_birth(GROUP, 7)], vec![dead], &engine);
     assert_eq!(tombstone_of(&effects).peer, HERE);
-    let newborn = Peer::learner(PeerId(80), HERE.store);
-    let early = single.run(first_word(GRANDCHILD, newborn));
+    let new_peer = Peer::learner(PeerId(80), HERE.store);
+    let early = single.run(first_word(GRANDCHILD, new_peer));
     assert_eq!(early.dropped[0].reason, DropReason::Overlap(GROUP));
     let effects = durably(&mut single, persisted(&effects));
     single.run(drops(&effects, GROUP, b""));
-    single.run(first_word(GRANDCHILD, newborn));
-    assert_eq!(single.shard.peer(GRANDCHILD), Some(newborn));
+    single.run(first_word(GRANDCHILD, new_peer));
+    assert_eq!(single.shard.peer(GRANDCHILD), Some(new_peer));
     let ghost = single.run(first_word(GROUP, HERE));
     assert_eq!(ghost.dropped[0].reason, DropReason::DeadPeer);
 }
@@ -355,11 +362,11 @@ fn durably(single: &mut Single, event: Event) -> Effects<Vec<u32>> {
 }
 
 #[test]
-fn a_damaged_parent_does_not_hold_up_the_burial_of_its_child() {
+fn a_damaged_parent_does_not_hold_up_the_destruction_of_its_child() {
     let (mut single, effects) = family();
     assert_eq!(effects.damaged.len(), 2);
     let younger = Peer::learner(PeerId(90), HERE.store);
-    // Nobody begins on keys that a damaged peer's burial will drop.
+    // Nobody begins on keys that a damaged peer's destruction will drop.
     let effects = single.run(first_word(
         GRANDCHILD,
         Peer::learner(PeerId(80), HERE.store),
@@ -401,14 +408,14 @@ fn a_removed_parent_that_cannot_read_its_log_is_destroyed() {
     assert_eq!(reported(&effects), []);
     let request = effects.entry_fetches.pop().expect("it reads its log");
     let (group, peer) = (GROUP, HERE.id);
-    assert!(!is_buried(&single.run(Event::Destroy { group, peer })));
+    assert!(!is_destroyed(&single.run(Event::Destroy { group, peer })));
     let entries = Err(ReadError("a bad sector".to_owned()));
     let effects = single.run(Event::EntriesFetched { request, entries });
     assert_eq!(
         reported(&effects),
         [(GROUP, HERE.id), (CHILD, CHILD_HERE.id)]
     );
-    assert!(is_buried(&effects));
+    assert!(is_destroyed(&effects));
 }
 
 #[test]
@@ -416,19 +423,19 @@ fn what_a_damaged_child_was_born_with_is_nobody_elses_when_its_parent_is_gone() 
     let (mut single, _) = family();
     let effects = durably(&mut single, to(GROUP, OTHER, HERE, PeerBody::Gone));
     single.run(drops(&effects, GROUP, b""));
-    let newborn = Peer::learner(PeerId(80), HERE.store);
-    let effects = single.run(first_word(GRANDCHILD, newborn));
+    let new_peer = Peer::learner(PeerId(80), HERE.store);
+    let effects = single.run(first_word(GRANDCHILD, new_peer));
     assert_eq!(effects.dropped[0].reason, DropReason::Overlap(CHILD));
 
     let gone = to(CHILD, CHILD_OTHER, CHILD_HERE, PeerBody::Gone);
     let effects = durably(&mut single, gone);
     single.run(drops(&effects, CHILD, b"m"));
-    single.run(first_word(GRANDCHILD, newborn));
-    assert_eq!(single.shard.peer(GRANDCHILD), Some(newborn));
+    single.run(first_word(GRANDCHILD, new_peer));
+    assert_eq!(single.shard.peer(GRANDCHILD), Some(new_peer));
 }
 
 #[test]
-fn a_restart_with_a_damaged_parent_goes_on_with_the_burial_of_its_child() {
+fn a_restart_with_a_damaged_parent_goes_on_with_the_destruction_of_its_child() {
     let (parent, engine) = parent_found();
     let record = TombstoneRecord {
         peer: CHILD_HERE,
@@ -483,15 +490,15 @@ fn a_voter_that_is_called_where_a_log_was_damaged_is_damaged() {
 fn who_is_called_where_a_log_was_damaged_is_new_by_its_id() {
     let (mut single, _) = after_damage(Vec::new());
     let here = HERE.store;
-    let (elder, newcomer) = (PeerId(39), PeerId(40));
+    let (older, newcomer) = (PeerId(39), PeerId(40));
     // A leader that has yet to apply the promotion takes a voter for a learner.
-    let first = first_word(CHILD, Peer::learner(elder, here));
+    let first = first_word(CHILD, Peer::learner(older, here));
     let effects = single.run(first.clone());
     assert_eq!(effects.dropped[0].reason, DropReason::NotKnownNew);
     single.run(Event::NewPeersFrom(newcomer));
     // Ids that are drawn later say less of whoever came meanwhile.
     single.run(Event::NewPeersFrom(PeerId(50)));
-    assert_eq!(reported(&single.run(first)), [(CHILD, elder)]);
+    assert_eq!(reported(&single.run(first)), [(CHILD, older)]);
 
     for peer in [Peer::learner(newcomer, here), Peer::voter(newcomer, here)] {
         let (mut single, _) = after_damage(Vec::new());

@@ -33,6 +33,7 @@ pub(crate) fn proposal(waiter: u64, deadline: Duration) -> Event {
         term: None,
         command,
         deadline,
+        answer_by: deadline,
         waiter: WaiterId(waiter),
     })
 }
@@ -185,9 +186,9 @@ fn messages_that_cannot_be_right_are_told_apart() {
     for_another_group.group = tinykv_raft::GroupId(77);
     let mut for_another_store = message(OTHER, RegionEpoch::FIRST, PeerBody::Probe);
     for_another_store.to.store = StoreId(9);
-    let elder = Peer::voter(PeerId(0), HERE.store);
-    let mut for_an_elder = message(OTHER, RegionEpoch::FIRST, PeerBody::Probe);
-    for_an_elder.to = elder;
+    let older = Peer::voter(PeerId(0), HERE.store);
+    let mut for_an_older_peer = message(OTHER, RegionEpoch::FIRST, PeerBody::Probe);
+    for_an_older_peer.to = older;
     let envelope = PeerBody::Raft(tinykv_raft::Message {
         from: PeerId(66),
         to: HERE.id,
@@ -202,7 +203,7 @@ fn messages_that_cannot_be_right_are_told_apart() {
         (said(OTHER, u64::MAX, append(Vec::new())), absurd),
         (Event::Message(for_another_group), DropReason::UnknownGroup),
         (Event::Message(for_another_store), DropReason::Misaddressed),
-        (Event::Message(for_an_elder), DropReason::Misaddressed),
+        (Event::Message(for_an_older_peer), DropReason::Misaddressed),
         (
             Event::Message(message(OTHER, RegionEpoch::FIRST, envelope)),
             DropReason::Misaddressed,
@@ -256,12 +257,12 @@ fn a_removed_peer_that_asks_a_follower_is_dismissed_by_the_leader() {
     leader.run(proposal(1, LATE));
     let told = message(OTHER, RegionEpoch::FIRST, PeerBody::AskedBy(removed));
     let effects = leader.run(Event::Message(told));
-    let farewell: Vec<_> = effects
+    let notices: Vec<_> = effects
         .messages
         .iter()
         .map(|it| (it.to, &it.body))
         .collect();
-    assert_eq!(farewell, [(removed, &PeerBody::Gone)]);
+    assert_eq!(notices, [(removed, &PeerBody::Gone)]);
 }
 
 fn passed_on(effects: &Effects<Vec<u32>>) -> Vec<(PeerId, Peer)> {

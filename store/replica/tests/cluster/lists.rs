@@ -50,6 +50,7 @@ fn marker_key(key: &[u8], len: usize) -> Bytes {
 
 impl StateMachine for Lists {
     type Reply = Vec<u32>;
+    type Command = (Bytes, u32);
 
     fn ranges(region: &Region) -> Vec<KeyRange> {
         let end = if region.end.is_empty() {
@@ -70,17 +71,18 @@ impl StateMachine for Lists {
         out.freeze()
     }
 
-    fn check(region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal> {
-        let Some((key, _)) = decode_append(command) else {
-            return Err(Refusal::Malformed {
-                problem: "no append",
-            });
-        };
-        if region.contains(&key) {
+    fn decode(command: &Bytes) -> Result<(Bytes, u32), Refusal> {
+        decode_append(command).ok_or(Refusal::Malformed {
+            problem: "no append",
+        })
+    }
+
+    fn check(region: &Arc<Region>, (key, _): &(Bytes, u32)) -> Result<(), Refusal> {
+        if region.contains(key) {
             Ok(())
         } else {
             Err(Refusal::KeyNotInRegion {
-                key,
+                key: key.clone(),
                 region: Arc::clone(region),
             })
         }
@@ -106,10 +108,9 @@ impl StateMachine for Lists {
         &mut self,
         _: &Arc<Region>,
         _: EntryId,
-        command: &Bytes,
+        (key, number): (Bytes, u32),
         context: &mut ApplyContext<'_>,
     ) -> Result<Vec<u32>, NeedsKeys> {
-        let (key, number) = decode_append(command).expect("checked");
         let list_key = data_key(&key);
         let old = context.get(&list_key)?.unwrap_or_default();
         let mut list = BytesMut::from(old.as_ref());

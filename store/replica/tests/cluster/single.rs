@@ -167,6 +167,7 @@ fn who_needs_what_is_cut_gets_a_snapshot_at_once() {
             term: None,
             command,
             deadline: Duration::from_secs(60),
+            answer_by: Duration::from_secs(60),
             waiter: WaiterId(u64::from(number)),
         }));
     }
@@ -226,7 +227,7 @@ fn finish(single: &mut Single, snapshot: EntryId, error: InstallError) -> Effect
     })
 }
 
-pub(crate) fn is_buried(effects: &Effects<Vec<u32>>) -> bool {
+pub(crate) fn is_destroyed(effects: &Effects<Vec<u32>>) -> bool {
     let records = &effects.wal.records;
     records
         .iter()
@@ -234,12 +235,12 @@ pub(crate) fn is_buried(effects: &Effects<Vec<u32>>) -> bool {
 }
 
 #[test]
-fn a_peer_damaged_by_its_snapshot_can_be_buried() {
+fn a_peer_damaged_by_its_snapshot_can_be_destroyed() {
     let (mut single, last) = installing();
     let error = InstallError::Damaged(ReadError("a broken table".to_owned()));
     assert_eq!(finish(&mut single, last, error).damaged.len(), 1);
     let (group, peer) = (GROUP, HERE.id);
-    assert!(is_buried(&single.run(Event::Destroy { group, peer })));
+    assert!(is_destroyed(&single.run(Event::Destroy { group, peer })));
 }
 
 #[test]
@@ -253,7 +254,7 @@ fn a_damaged_peer_believes_that_it_was_removed() {
         ..RegionEpoch::FIRST
     };
     let gone = message(leader, later, PeerBody::Gone);
-    assert!(is_buried(&single.run(Event::Message(gone))));
+    assert!(is_destroyed(&single.run(Event::Message(gone))));
 }
 
 /// What siblings say before the split is applied here calls nobody into life: the keys are the

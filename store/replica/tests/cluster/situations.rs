@@ -137,6 +137,7 @@ impl Lone {
             term: None,
             command,
             deadline,
+            answer_by: deadline,
             waiter,
         }));
         waiter
@@ -344,7 +345,7 @@ fn replay_of_a_split_finds_its_child_dead() {
 }
 
 #[test]
-fn parent_buried_after_its_split_is_flushed() {
+fn parent_destroyed_after_its_split_is_flushed() {
     let mut lone = Lone::split(0, 50);
     lone.append(CHILD, SECOND, "p", 5);
     let (group, peer) = (PARENT, PeerId(1));

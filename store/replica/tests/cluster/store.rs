@@ -80,9 +80,9 @@ pub(crate) struct Store {
     /// Durable batches of which the shard has yet to hear, and when it does.
     notices: VecDeque<(u64, PersistToken)>,
     liveness: StoreLiveness,
-    /// Groups that fell asleep here, and how many do.
+    /// Groups that began to hibernate here, and how many do.
     pub(crate) slept: usize,
-    asleep: usize,
+    hibernating: usize,
     /// Children that a restart found before their parent had applied the split again.
     pub(crate) children_waited: usize,
     /// Peers that died beside the installation of a snapshot.
@@ -120,7 +120,7 @@ impl Store {
             notices: VecDeque::new(),
             liveness: StoreLiveness::new(0, LivenessConfig::default()),
             slept: 0,
-            asleep: 0,
+            hibernating: 0,
             children_waited: 0,
             overtaken: 0,
             checks: Vec::new(),
@@ -245,8 +245,8 @@ impl Store {
         let shard = self.shard.as_mut().expect("it is up");
         let effects = shard.run_once(&mut inbox, clock, &view);
         assert!(inbox.is_empty(), "all events are taken");
-        self.slept += shard.asleep().saturating_sub(self.asleep);
-        self.asleep = shard.asleep();
+        self.slept += shard.hibernating().saturating_sub(self.hibernating);
+        self.hibernating = shard.hibernating();
         self.execute(effects, now, out, probe);
     }
 
@@ -316,7 +316,7 @@ impl Store {
             Effect::Publish(RegionChange::Region { peer, state }) => {
                 self.regions.insert(state.region.id, (peer, state));
             }
-            Effect::Publish(RegionChange::Leader { .. }) => {}
+            Effect::Publish(RegionChange::Machine(_) | RegionChange::Leader { .. }) => {}
             Effect::Publish(RegionChange::Gone { group, .. }) => {
                 self.regions.remove(&group);
             }

@@ -246,7 +246,13 @@ impl Checker {
             .map_err(|error| error.to_string())?
             .connect_timeout(CONNECT_TIME);
         let unreachable = |error| format!("its store cannot be reached: {error}");
-        let channel = endpoint.connect().await.map_err(unreachable)?;
+        let channel = self
+            .shared
+            .stores
+            .credentials()
+            .connect(endpoint)
+            .await
+            .map_err(unreachable)?;
         let mut request = Request::new(pb::ReplicaSumRequest {
             region_id: group.0,
             check_id: id,

@@ -57,7 +57,11 @@ impl Store {
         };
         let state = RegionState {
             region,
-            machine: RegionTime(PlacementTime(time_ms)).encode(),
+            machine: MachineState {
+                time: PlacementTime(time_ms),
+                ..MachineState::default()
+            }
+            .encode(),
             ..RegionState::default()
         };
         let key = Bytes::copy_from_slice(&space::region_state_key(GroupId(group)));
@@ -136,4 +140,61 @@ fn what_is_no_raw_value_of_a_region_stays() {
     let record = space::region_state_key(GroupId(1));
     let snapshot = store.lsm.snapshot();
     assert!(snapshot.get(&record).expect("read").is_some());
+}
+
+#[test]
+fn history_below_the_safe_point_leaves() {
+    use tinykv_keys::engine;
+    use tinykv_transaction::Timestamp;
+    use tinykv_transaction::record::{Change, Newest, Past, Value, Version};
+
+    let store = Store::new();
+    let put = || Change::Put(Value::Inline(Bytes::from_static(b"payload")));
+    let replaced = |until| {
+        let (commit, until) = (Timestamp(2), Timestamp(until));
+        let change = put();
+        Past::Replaced {
+            commit,
+            until,
+            change,
+        }
+        .encode()
+    };
+    let newest = |change| {
+        let version = Some(Version {
+            commit: Timestamp(9),
+            start: Timestamp(8),
+            change,
+        });
+        let touched = Timestamp::ZERO;
+        Newest { version, touched }.encode()
+    };
+    let records = [
+        (engine::past(b"a", 1), replaced(10)),
+        (engine::past(b"a", 3), replaced(11)),
+        (engine::newest(b"a"), newest(put())),
+        (engine::newest(b"b"), newest(Change::Delete)),
+    ];
+    store.put(&records.map(|(key, record)| (Bytes::from(key), record)));
+    let region = RegionState {
+        machine: MachineState {
+            safe_point: Timestamp(10),
+            ..MachineState::default()
+        }
+        .encode(),
+        ..RegionState::default()
+    };
+    let key = Bytes::copy_from_slice(&space::region_state_key(GroupId(1)));
+    store.put(&[(key, region.encode())]);
+    store.lsm.flush().expect("flushed");
+    store.compact();
+    let snapshot = store.lsm.snapshot();
+    let there = [
+        engine::past(b"a", 1),
+        engine::past(b"a", 3),
+        engine::newest(b"a"),
+        engine::newest(b"b"),
+    ]
+    .map(|key| snapshot.get(&key).expect("read").is_some());
+    assert_eq!(there, [false, true, true, false]);
 }

@@ -110,8 +110,9 @@ pub async fn run(reporting: Reporting, thresholds: Thresholds, figures: Figures)
     while !looker.reporting.stop.is_requested() {
         looker.look();
         tokio::select! {
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            biased;
             () = looker.reporting.stop.requested() => return,
+            () = looker.reporting.platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
@@ -126,14 +127,14 @@ struct Looker {
 
 impl Looker {
     fn look(&mut self) {
-        let now = self.reporting.node.now();
-        let entries = self.reporting.node.directory().all();
+        let now = self.reporting.platform.now();
+        let entries = self.reporting.platform.directory().all();
         let found = self.reporting.flows.look(entries, now);
         self.watches.retain(|_, watch| !watch.is_over(now));
         let mut begun = 0;
         for found in found {
             if found.has_become_busy {
-                self.reporting.news.note(found.entry.group());
+                self.reporting.changed_regions.note(found.entry.group());
             }
             begun += usize::from(self.step(&found, now, begun < SPLITS_MAX));
         }
@@ -154,7 +155,7 @@ impl Looker {
         match watch.observe(is_over, may_split, now) {
             Step::Nothing => false,
             Step::Begin => {
-                let seed = self.reporting.env.random_u64();
+                let seed = self.reporting.platform.env().random_u64();
                 let reservoir = Reservoir::new(SAMPLES_MAX, seed);
                 entry.traffic().watch(reservoir);
                 false
@@ -192,7 +193,7 @@ impl Looker {
     fn split(&self, region: Arc<Region>, boundary: RoutingKey, rate: Rate) {
         let splitter = Arc::clone(&self.reporting.splitter);
         let figures = self.figures.clone();
-        self.reporting.tasks.spawn("split by load", async move {
+        let split = async move {
             let group = region.id;
             tracing::info!(%group, ?rate, "the region is busy");
             let places = Places::Beside(boundary);
@@ -204,6 +205,9 @@ impl Looker {
                     splitter.complain(group, &problem);
                 }
             }
-        });
+        };
+        self.reporting
+            .platform
+            .spawn("split by load", Box::pin(split));
     }
 }

@@ -1,12 +1,15 @@
 //! The state machine of a region: what commands do to its data.
 //!
 //! Everything is decided here, when a committed command is applied, from what all replicas share:
-//! the stored values, the command, and the region's time. The region's time
-//! ([`RegionTime`]) is the one piece of state beside the data. It moves up to the time a command
-//! carries, and only when a decision rests on it (a value that may expire is read or written), so
-//! that regions without expiring values never rewrite it.
+//! the stored values, the command, and the little state that a region has beside its data
+//! ([`MachineState`]). The region's time in it moves up to the time a command carries, and only when a
+//! decision rests on it (a value that may expire is read or written), so that regions without expiring
+//! values never rewrite it.
 
 mod decimal;
+mod locking;
+mod percolator;
+mod state;
 mod transaction;
 mod update;
 
@@ -20,46 +23,22 @@ use tinykv_replica::{
     ApplyContext, KeyRange, NeedsKeys, ReadError, Reader, Refusal, Region, RegionState,
     StateMachine,
 };
+use tinykv_transaction::{Slot, Timestamp};
 
 use crate::command::{Command, Operation, Reply, Swap, Write};
 use crate::space;
 use crate::value::{PlacementTime, StoredValue, ValueError};
+pub(crate) use percolator::is_garbage;
+pub use state::MachineState;
+pub(crate) use transaction::take_steps;
 
-/// The latest of placement's time that a region's decisions rest on. Replicated with the region,
-/// never goes back.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RegionTime(pub PlacementTime);
-
-impl RegionTime {
-    const FORMAT: u8 = 1;
-
-    /// Reads what the machine keeps in a region's state: nothing until it first needed the time.
-    pub fn decode(machine: &[u8]) -> Result<RegionTime, ReadError> {
-        match machine {
-            [] => Ok(RegionTime::default()),
-            [RegionTime::FORMAT, time @ ..] if time.len() == 8 => {
-                let time = time.first_chunk().expect("the length was checked");
-                Ok(RegionTime(PlacementTime(u64::from_le_bytes(*time))))
-            }
-            _ => Err(ReadError(
-                "the replicated time of the region is malformed".to_owned(),
-            )),
-        }
-    }
-
-    pub(crate) fn encode(self) -> Bytes {
-        let mut out = [RegionTime::FORMAT; 9];
-        out[1..].copy_from_slice(&self.0.0.to_le_bytes());
-        Bytes::copy_from_slice(&out)
-    }
-}
-
-/// Applies raw commands. Keeps nothing: all state is in the LSM and in the region's state.
+/// Applies commands on raw keys and on those of transactions. Keeps nothing: all state is in the LSM and in the region's state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RawMachine;
 
 impl StateMachine for RawMachine {
     type Reply = Reply;
+    type Command = Command;
 
     fn state_key(group: GroupId) -> Bytes {
         Bytes::copy_from_slice(&space::region_state_key(group))
@@ -69,10 +48,13 @@ impl StateMachine for RawMachine {
         space::ranges(region)
     }
 
-    fn check(region: &Arc<Region>, command: &Bytes) -> Result<(), Refusal> {
-        let command = Command::decode(command).map_err(|_| Refusal::Malformed {
+    fn decode(command: &Bytes) -> Result<Command, Refusal> {
+        Command::decode(command).map_err(|_| Refusal::Malformed {
             problem: "the bytes are no command of this version",
-        })?;
+        })
+    }
+
+    fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refusal> {
         let outside = |key: &Bytes| Refusal::KeyNotInRegion {
             key: space::shown(key),
             region: Arc::clone(region),
@@ -89,7 +71,9 @@ impl StateMachine for RawMachine {
         };
         let fine = |write: &Write| inside(&write.key).and_then(|()| plain(&write.stored));
         match &command.operation {
-            Operation::AdvanceTime => Ok(()),
+            Operation::AdvanceTime | Operation::RaiseSafePoint(_) | Operation::Destroy { .. } => {
+                Ok(())
+            }
             Operation::Put(write) => fine(write),
             Operation::Delete { key } => inside(key),
             Operation::CompareAndSwap { key, swap, .. } => match swap {
@@ -105,6 +89,11 @@ impl StateMachine for RawMachine {
             | Operation::Expire { key, .. } => inside(key),
             Operation::PutIf { key, stored, .. } => inside(key).and_then(|()| plain(stored)),
             Operation::Transaction(transaction) => transaction.keys().try_for_each(inside),
+            Operation::Locking(command) => locking::check(region, command),
+            Operation::Percolator(command) => percolator::check(region, command),
+            Operation::DropBodies(keys) => keys
+                .iter()
+                .try_for_each(|key| percolator::inside(region, key)),
             Operation::DeleteRange { start, end } => match start < end {
                 false => Err(Refusal::Malformed {
                     problem: "the range ends where or before it starts",
@@ -115,20 +104,20 @@ impl StateMachine for RawMachine {
         }
     }
 
-    fn wanted(command: &Bytes) -> Vec<Bytes> {
-        match Command::decode(command).map(|command| command.operation) {
-            Ok(
-                Operation::CompareAndSwap { key, .. }
-                | Operation::Increment { key, .. }
-                | Operation::Append { key, .. }
-                | Operation::PutIf { key, .. }
-                | Operation::Expire { key, .. },
-            ) => vec![key],
-            Ok(Operation::Remove { keys }) => keys,
-            Ok(Operation::Transaction(transaction)) => {
+    fn wanted(command: &Command) -> Vec<Bytes> {
+        match &command.operation {
+            Operation::CompareAndSwap { key, .. }
+            | Operation::Increment { key, .. }
+            | Operation::Append { key, .. }
+            | Operation::PutIf { key, .. }
+            | Operation::Expire { key, .. } => vec![key.clone()],
+            Operation::Remove { keys } => keys.clone(),
+            Operation::Transaction(transaction) => {
                 let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
                 keys.into_iter().collect()
             }
+            Operation::Percolator(command) => Slot::wanted(command),
+            Operation::DropBodies(keys) => keys.clone(),
             _ => Vec::new(),
         }
     }
@@ -137,38 +126,57 @@ impl StateMachine for RawMachine {
         !tinykv_keys::is_bootstrap_edge(border)
     }
 
-    /// Values that have expired by the region's time may have left the disk here or not.
+    /// Compactions drop expired values, and records of transactions below the region's safe point, at
+    /// different times on each replica. Neither counts as content.
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
-        let Some(expires_at) = StoredValue::expiry_of(value).filter(|_| space::is_raw(key)) else {
+        if !space::is_raw(key) {
+            let machine = || MachineState::decode(&state.machine).ok();
+            return !is_garbage(key, value, || machine().map(|machine| machine.safe_point));
+        }
+        let Some(expires_at) = StoredValue::expiry_of(value) else {
             return true;
         };
-        RegionTime::decode(&state.machine).is_ok_and(|RegionTime(time)| expires_at > time)
+        MachineState::decode(&state.machine).is_ok_and(|state| expires_at > state.time)
     }
 
-    /// The later of both times: no decision of either region is taken back. What cannot be read stays
-    /// to be found.
+    /// The later of both: no decision of either region is taken back. What cannot be read stays to be
+    /// found.
     fn join(target: &Bytes, source: &Bytes) -> Bytes {
-        match (RegionTime::decode(target), RegionTime::decode(source)) {
-            (Ok(of_target), Ok(of_source)) if of_source > of_target => source.clone(),
+        match (MachineState::decode(target), MachineState::decode(source)) {
+            (Ok(of_target), Ok(of_source)) => match of_target.join(of_source) {
+                joined if joined == of_target => target.clone(),
+                joined => joined.encode(),
+            },
             (Ok(_), Err(_)) => source.clone(),
             _ => target.clone(),
         }
     }
 
     fn restore(&mut self, state: &RegionState, _reader: &dyn Reader) -> Result<(), ReadError> {
-        RegionTime::decode(&state.machine).map(|_| ())
+        MachineState::decode(&state.machine).map(|_| ())
     }
 
     fn apply(
         &mut self,
-        _region: &Arc<Region>,
+        region: &Arc<Region>,
         _entry: EntryId,
-        command: &Bytes,
+        Command { now, operation }: Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Reply, NeedsKeys> {
-        let Command { now, operation } =
-            Command::decode(command).expect("the driver asks `check` before `apply`");
+        let may_have_locks = state(context).may_have_locks();
+        if may_have_locks
+            && !planted(Mutant::RawLockOverwritten)
+            && let Err(obstacle) = locking::check_unlocked(&operation, context)
+        {
+            return obstacle.reply(operation);
+        }
         match operation {
+            Operation::Locking(ref command) => {
+                return match locking::carry_out(region, command, now, context) {
+                    Ok(answer) => Ok(Reply::Locking(answer)),
+                    Err(obstacle) => obstacle.reply(operation),
+                };
+            }
             Operation::AdvanceTime => {
                 advance(now, context);
             }
@@ -186,7 +194,11 @@ impl StateMachine for RawMachine {
                 }
             }
             Operation::DeleteRange { start, end } => {
-                context.delete_range(KeyRange { start, end });
+                let range = KeyRange { start, end };
+                if may_have_locks && let Some(locks) = space::raw_locks(&range) {
+                    context.delete_range(locks);
+                }
+                context.delete_range(range);
             }
             Operation::CompareAndSwap {
                 key,
@@ -220,6 +232,15 @@ impl StateMachine for RawMachine {
             Operation::Transaction(transaction) => {
                 return transaction::transact(transaction, now, context);
             }
+            Operation::Percolator(command) => return percolator::carry_out(&command, context),
+            Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
+            Operation::Destroy { start, end } => {
+                for range in space::transactional(region, &start, &end) {
+                    context.delete_range(range);
+                }
+                return Ok(Reply::Destroyed(space::behind(region, &end)));
+            }
+            Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
         }
         Ok(Reply::Done)
     }
@@ -227,18 +248,31 @@ impl StateMachine for RawMachine {
 
 /// Moves the region's time up to what the command carries, because a decision needs it.
 fn advance(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime {
-    let reached = reached(context);
-    if reached < now {
-        context.set_machine(RegionTime(now).encode());
+    let state = state(context);
+    if state.time < now {
+        context.set_machine(MachineState { time: now, ..state }.encode());
     }
-    reached.max(now)
+    state.time.max(now)
+}
+
+fn raise_safe_point(safe_point: Timestamp, context: &mut ApplyContext<'_>) {
+    let state = state(context);
+    if state.safe_point < safe_point {
+        let raised = MachineState {
+            safe_point,
+            ..state
+        };
+        context.set_machine(raised.encode());
+    }
 }
 
 /// The region's time.
 fn reached(context: &ApplyContext<'_>) -> PlacementTime {
-    let RegionTime(time) =
-        RegionTime::decode(context.machine()).expect("restored and written by us");
-    time
+    state(context).time
+}
+
+fn state(context: &ApplyContext<'_>) -> MachineState {
+    MachineState::decode(context.machine()).expect("restored and written by us")
 }
 
 fn put(write: Write, now: PlacementTime, context: &mut ApplyContext<'_>) {

@@ -1,6 +1,8 @@
 //! The machine under the real driver, one peer, against a model.
 
+mod locking;
 mod model;
+mod percolator;
 mod transactions;
 mod updates;
 
@@ -179,6 +181,7 @@ impl Single {
             term: None,
             command: envelope,
             deadline: Duration::MAX,
+            answer_by: Duration::MAX,
             waiter,
         }));
         self.answer(waiter)
@@ -194,9 +197,9 @@ impl Single {
     fn time(&self) -> PlacementTime {
         let state = &self.engine.data[space::region_state_key(GROUP).as_slice()];
         let state = RegionState::decode(state).expect("written by the driver");
-        RegionTime::decode(&state.machine)
+        MachineState::decode(&state.machine)
             .expect("written by the machine")
-            .0
+            .time
     }
 
     /// Drops the values that have expired by the region's time, as a compaction may on one replica and
@@ -317,7 +320,7 @@ proptest! {
             }
             single.engine.cold.clear();
             if is_cold {
-                single.engine.cold.extend(RawMachine::wanted(&encoded(&command)));
+                single.engine.cold.extend(RawMachine::wanted(&command));
             }
             prop_assert_eq!(single.reply(&command), model.apply(&command), "{:?}", command);
             prop_assert_eq!(single.time().0, model.time);
@@ -401,7 +404,8 @@ fn bytes_that_are_no_command_are_refused() {
         }),
     });
     for bytes in [Bytes::new(), Bytes::from_static(b"\xFF"), empty_value] {
-        let refused = RawMachine::check(&region, &bytes);
+        let command = RawMachine::decode(&bytes);
+        let refused = command.and_then(|command| RawMachine::check(&region, &command));
         assert!(
             matches!(refused, Err(Refusal::Malformed { .. })),
             "{refused:?}"
@@ -439,8 +443,11 @@ fn a_region_without_expiring_values_never_writes_its_time() {
 #[test]
 fn what_has_expired_by_the_regions_time_is_no_content() {
     let state = |time| {
-        let machine = RegionTime(PlacementTime(time)).encode();
-        RegionState::new(Region::default(), true, machine)
+        let machine = MachineState {
+            time: PlacementTime(time),
+            ..MachineState::default()
+        };
+        RegionState::new(Region::default(), true, machine.encode())
     };
     let key = Space::Plain.engine_key(b"k");
     let expiring = StoredValue {

@@ -43,9 +43,26 @@ pub(super) fn transact(
         false => reached,
     };
     values.retain(|_, value| !value.expired_at(time));
+    let (transacted, writes) = take_steps(transaction, values, time);
+    for (key, stored) in writes {
+        match stored {
+            Some(stored) => context.put(key, stored),
+            None => context.delete(key),
+        }
+    }
+    Ok(Reply::Transacted(transacted))
+}
+
+/// The outcome of a transaction whose keys have these values, and the stored forms that it leaves in the keys
+/// that it changes.
+pub(crate) fn take_steps(
+    transaction: Transaction,
+    values: BTreeMap<Bytes, StoredValue>,
+    time: PlacementTime,
+) -> (Transacted, BTreeMap<Bytes, Option<Bytes>>) {
     let mut expected = transaction.expected.iter();
     if !expected.all(|it| values.get(&it.key) == it.value.as_ref()) {
-        return Ok(Reply::Transacted(Transacted::Unexpected));
+        return (Transacted::Unexpected, BTreeMap::new());
     }
     let mut picture = Picture {
         values,
@@ -58,16 +75,14 @@ pub(super) fn transact(
         outcomes.push(picture.take(step));
         // Part of the format, as the length of a value is: all replicas have to draw it alike.
         if picture.bytes > ANSWER_BYTES_MAX {
-            return Ok(Reply::Transacted(Transacted::TooLong));
+            return (Transacted::TooLong, BTreeMap::new());
         }
     }
-    for key in picture.changed {
-        match picture.values.get(&key) {
-            Some(value) => context.put(key, value.encode()),
-            None => context.delete(key),
-        }
-    }
-    Ok(Reply::Transacted(Transacted::Done(outcomes)))
+    let writes = picture.changed.into_iter().map(|key| {
+        let stored = picture.values.get(&key).map(StoredValue::encode);
+        (key, stored)
+    });
+    (Transacted::Done(outcomes), writes.collect())
 }
 
 fn needs_time(step: &Step) -> bool {

@@ -32,7 +32,7 @@ use tinykv_node::identity::{DataDir, Role};
 use tinykv_raft::GroupId;
 use tinykv_replica::RegionState;
 
-use crate::machine::RegionTime;
+use crate::machine::MachineState;
 use crate::space::{self, Space};
 use crate::value::{PlacementTime, StoredValue};
 use overlay::Overlay;
@@ -383,5 +383,7 @@ fn read_states(lsm: &Lsm, losses: &Losses) -> Result<(Vec<RegionState>, bool), L
 
 /// The replicated time of a region.
 fn time_of(state: &RegionState) -> PlacementTime {
-    RegionTime::decode(&state.machine).unwrap_or_default().0
+    MachineState::decode(&state.machine)
+        .unwrap_or_default()
+        .time
 }

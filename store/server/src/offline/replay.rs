@@ -58,7 +58,7 @@ pub(super) fn replay(
     config.election_ticks_min = ELECTION_TICKS;
     config.election_ticks_max = 2 * ELECTION_TICKS;
     let found = groups.iter().map(|(group, found)| to_apply(*group, found));
-    let buried = |(group, payload): (&GroupId, &Bytes)| RecoveredTombstone {
+    let destroyed = |(group, payload): (&GroupId, &Bytes)| RecoveredTombstone {
         group: *group,
         payload: payload.clone(),
     };
@@ -66,7 +66,7 @@ pub(super) fn replay(
         config,
         Box::new(|_| RawMachine),
         found.collect(),
-        tombstones.iter().map(buried).collect(),
+        tombstones.iter().map(destroyed).collect(),
         &LsmReader::new(engine.lsm(), &|_, _| false),
         Duration::ZERO,
     );

@@ -4,6 +4,7 @@
 //! Each call is one attempt. A call that must succeed is repeated by [`Placement::insist`].
 
 mod address_book;
+mod policy;
 mod stores;
 
 use std::ops::RangeInclusive;
@@ -11,24 +12,28 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tinykv_client::Address;
-use tinykv_client::placement::{Link, repeat};
+use tinykv_client::placement::Link;
 use tinykv_node::failure::Failure;
 use tinykv_node::identity::{Identity, Starts};
 use tinykv_node::process::Stop;
 use tinykv_node::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::pd_client::PdClient;
-use tinykv_proto::{metapb, pdpb};
+use tinykv_proto::{metapb, pdpb, placement};
+use tinykv_tls::Credentials;
+use tinykv_transaction::Timestamp;
 use tonic::Status;
+
+use crate::platform;
+use crate::service::convert;
 
 pub use stores::Stores;
 pub use tinykv_client::placement::CallError;
 
 /// Time a call may take. A little more than placement's own election.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
-/// Time between two attempts of [`Placement::insist`].
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The placement driver as one store sees it.
 #[derive(Debug)]
@@ -40,9 +45,13 @@ pub struct Placement {
 
 impl Placement {
     /// A link to members at these addresses, from a store with this identity if it has one.
-    pub fn new(addresses: &[Address], identity: Option<Identity>) -> Placement {
+    pub fn new(
+        addresses: &[Address],
+        identity: Option<Identity>,
+        credentials: Credentials,
+    ) -> Placement {
         let placement = Placement {
-            link: Link::new(addresses, CALL_TIME_MAX),
+            link: Link::new_with(addresses, CALL_TIME_MAX, credentials),
             starts: Mutex::default(),
         };
         if let Some(identity) = identity {
@@ -87,6 +96,42 @@ impl Placement {
         }
     }
 
+    /// A timestamp that was never given out before.
+    pub async fn timestamp(&self) -> Result<Timestamp, CallError> {
+        let request = pdpb::TsoRequest {
+            header: Some(self.link.header()),
+            count: 1,
+            ..pdpb::TsoRequest::default()
+        };
+        let mut client = PdClient::new(self.link.leader().await?.channel);
+        let drawn = async {
+            let answers = client.tso(futures::stream::iter([request])).await?;
+            answers.into_inner().message().await
+        };
+        let drawn = self.in_time(drawn).await?;
+        let timestamp = drawn.and_then(|answer| answer.timestamp);
+        timestamp
+            .map(convert::timestamp)
+            .ok_or_else(|| CallError::NoAnswer {
+                cause: "the stream of timestamps ended".to_owned(),
+            })
+    }
+
+    /// The answer to a call that is no plain one. After a failure the next call looks for the leader.
+    async fn in_time<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, CallError> {
+        let answer = tokio::time::timeout(CALL_TIME_MAX, call).await;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        answer.map_err(|status| {
+            self.link.forget_leader();
+            CallError::NoAnswer {
+                cause: format!("{:?}: {}", status.code(), status.message()),
+            }
+        })
+    }
+
     /// Whether the cluster was founded.
     pub async fn is_bootstrapped(&self) -> Result<bool, CallError> {
         let request = pdpb::IsBootstrappedRequest::default();
@@ -126,6 +171,14 @@ impl Placement {
         heartbeat: pdpb::StoreHeartbeatRequest,
     ) -> Result<pdpb::StoreHeartbeatResponse, CallError> {
         self.link.call(heartbeat).await
+    }
+
+    /// Tells who waits for whose locks; returns the deadlocks.
+    pub async fn report_lock_waits(
+        &self,
+        report: placement::ReportLockWaitsRequest,
+    ) -> Result<Vec<placement::Deadlock>, CallError> {
+        Ok(self.link.call(report).await?.deadlocks)
     }
 
     /// A region as placement knows it; `None` if it knows none of this id.
@@ -189,16 +242,8 @@ impl Placement {
         heartbeats: impl futures::Stream<Item = pdpb::RegionHeartbeatRequest> + Send + 'static,
     ) -> Result<tonic::Streaming<pdpb::RegionHeartbeatResponse>, CallError> {
         let mut client = PdClient::new(self.link.leader().await?.channel);
-        let opened = tokio::time::timeout(CALL_TIME_MAX, client.region_heartbeat(heartbeats));
-        let answer = opened
-            .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
-        answer.map(tonic::Response::into_inner).map_err(|status| {
-            self.link.forget_leader();
-            CallError::NoAnswer {
-                cause: format!("{:?}: {}", status.code(), status.message()),
-            }
-        })
+        let opened = self.in_time(client.region_heartbeat(heartbeats)).await?;
+        Ok(opened.into_inner())
     }
 
     /// The header of a request.
@@ -211,33 +256,17 @@ impl Placement {
         self.link.forget_leader();
     }
 
-    /// Makes a call again and again until placement answers it, one way or the other. The first
-    /// failure and the recovery are logged. `None` when `stop` was requested before.
-    pub async fn insist<T, F>(
+    /// Makes a call again and again until placement answers it, as `platform::insist` does.
+    pub async fn insist<'a, T, F>(
         &self,
         stop: &Stop,
         call: impl Fn() -> F,
     ) -> Option<Result<T, CallError>>
     where
-        F: Future<Output = Result<T, CallError>>,
+        F: Future<Output = Result<T, CallError>> + Send + 'a,
     {
-        let mut has_waited = false;
-        let answered = repeat(RETRY_INTERVAL, call, |error| {
-            let is_temporary = error.is_temporary();
-            if is_temporary && !has_waited {
-                tracing::warn!("{error}; trying again twice a second");
-                has_waited = true;
-            }
-            is_temporary
-        });
-        let answer = tokio::select! {
-            answer = answered => answer,
-            () = stop.requested() => return None,
-        };
-        if has_waited {
-            tracing::info!("the placement driver answers again");
-        }
-        Some(answer)
+        let sleep = |time| tokio::time::sleep(time).boxed();
+        platform::insist(sleep, stop, || call().boxed()).await
     }
 }
 

@@ -12,6 +12,7 @@ use tinykv_node::identity::Start;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_proto::metapb;
 use tinykv_replica::StoreId;
+use tinykv_tls::Credentials;
 
 use super::Placement;
 use super::address_book::{AddressBook, Addresses};
@@ -88,6 +89,10 @@ impl Resolver for Stores {
     fn resolve(&self, store: StoreId) -> BoxFuture<'_, Option<Destination>> {
         self.find(store).boxed()
     }
+
+    fn credentials(&self) -> Credentials {
+        self.placement.credentials().clone()
+    }
 }
 
 /// Where peers of each store are reached.
@@ -114,7 +119,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp dir");
         // A port of which nobody listens.
         let address = || "127.0.0.1:1".parse().expect("an address");
-        let away = || Arc::new(Placement::new(&[address()], None));
+        let away = || Arc::new(Placement::new(&[address()], None, Credentials::default()));
         let stores = || Stores::new(away(), OsEnv::shared(), temp.path());
         let first = stores();
         assert_eq!(

@@ -232,7 +232,8 @@ fn write(space: Space, pair: Pair<'_>) -> Result<Write, Refused> {
     })
 }
 
-fn within_limit(operation: Operation) -> Result<Operation, Refused> {
+/// Refuses commands that are too long for the log.
+pub fn within_limit(operation: Operation) -> Result<Operation, Refused> {
     let now = PlacementTime(0);
     let command = Command { now, operation };
     match command.encoded_len() {

@@ -10,11 +10,13 @@
 //! so that no later reader elsewhere, with a slower clock, sees the value again.
 
 use bytes::Bytes;
+use tinykv_keys::engine;
 use tinykv_lsm::{Cached, LsmError, Snapshot};
-use tinykv_replica::{ReadError, Region, RegionState};
+use tinykv_replica::{KeyRange, ReadError, Region, RegionState};
 
+use crate::command::locking::Blocker;
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::machine::RegionTime;
+use crate::machine::MachineState;
 use crate::space::{self, Space};
 use crate::value::{PlacementTime, StoredValue, ValueError};
 
@@ -30,6 +32,9 @@ pub enum Unanswered {
     /// A value has expired by what this store knows, not yet by the region's time.
     #[error("the region's time is behind {0}")]
     TimeBehind(PlacementTime),
+    /// A transaction over several regions has locked a key.
+    #[error("a key is locked")]
+    Blocked(Blocker),
     /// A block has to be read from disk; ask again where that is allowed.
     #[error("not in memory")]
     NotCached,
@@ -39,6 +44,9 @@ pub enum Unanswered {
     /// The answer would exceed [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     TooLong,
+    /// What was read as of this version may be gone by now.
+    #[error("the version is older than the garbage collection safe point")]
+    BelowSafePoint,
     /// A stored value makes no sense.
     #[error("a stored value is damaged: {0}")]
     Value(#[from] ValueError),
@@ -70,6 +78,8 @@ pub struct View<'a> {
     pub now: PlacementTime,
     /// Whether disk may be read.
     pub depth: Depth,
+    /// Whether raw keys of the region may be locked in the snapshot.
+    pub may_have_locks: bool,
 }
 
 /// What a scan is to do.
@@ -131,7 +141,7 @@ pub struct Counted {
 impl View<'_> {
     /// The value of one key, with its expiry.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
-        match self.lookup(&space.engine_key(key))? {
+        match self.stored(space, key)? {
             None => Ok(None),
             Some(stored) => self.live(&stored, &mut None),
         }
@@ -147,7 +157,7 @@ impl View<'_> {
         let mut found = Vec::new();
         let mut bytes = 0;
         for key in keys {
-            let Some(stored) = self.lookup(&space.engine_key(key))? else {
+            let Some(stored) = self.stored(space, key)? else {
                 continue;
             };
             if let Some(value) = self.live(&stored, &mut time)? {
@@ -228,7 +238,7 @@ impl View<'_> {
         order: Order,
         mut see: impl FnMut(&[u8], StoredValue) -> Step,
     ) -> Result<(), Unanswered> {
-        let Some(range) = space.clamp(self.region, lower, upper) else {
+        let Some(mut range) = space.clamp(self.region, lower, upper) else {
             return Ok(());
         };
         if self.depth == Depth::Memory {
@@ -242,20 +252,55 @@ impl View<'_> {
                 Order::Reverse => iter.prev()?,
             };
             if !more {
-                return Ok(());
+                break;
             }
             let Some(value) = self.live(&iter.value(), &mut time)? else {
                 continue;
             };
             match see(space.user_key(iter.key()), value) {
                 Step::Continue => {}
-                Step::Stop => return Ok(()),
+                Step::Stop => {
+                    let reached = Bytes::copy_from_slice(iter.key());
+                    match order {
+                        Order::Forward => range.end = reached,
+                        Order::Reverse => range.start = reached,
+                    }
+                    break;
+                }
                 Step::TooLong => return Err(Unanswered::TooLong),
             }
         }
+        self.check_unlocked(&range)
     }
 
-    fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    fn check_unlocked(&self, data: &KeyRange) -> Result<(), Unanswered> {
+        if self.may_have_locks
+            && data.start < data.end
+            && let Some(range) = space::raw_locks(data)
+        {
+            let mut locks = self.snapshot.iter(&range.start, &range.end)?;
+            if locks.next()? {
+                return Err(Unanswered::Blocked(Blocker::decode(
+                    locks.key(),
+                    &locks.value(),
+                )?));
+            }
+        }
+        Ok(())
+    }
+
+    /// The stored form of a key that is not locked.
+    fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+        if self.may_have_locks && space == Space::Plain {
+            let at = engine::raw_lock(key);
+            if let Some(lock) = self.lookup(&at)? {
+                return Err(Unanswered::Blocked(Blocker::decode(&at, &lock)?));
+            }
+        }
+        self.lookup(&space.engine_key(key))
+    }
+
+    pub(crate) fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
         match self.depth {
             Depth::Disk => Ok(self.snapshot.get(engine_key)?),
             Depth::Memory => match self.snapshot.get_cached(engine_key)? {
@@ -291,11 +336,16 @@ impl View<'_> {
 
     /// The region's time in the snapshot.
     pub fn region_time(&self) -> Result<PlacementTime, Unanswered> {
+        Ok(self.machine_state()?.time)
+    }
+
+    /// What the region keeps beside its data.
+    pub(crate) fn machine_state(&self) -> Result<MachineState, Unanswered> {
         let Some(state) = self.lookup(&space::region_state_key(self.region.id))? else {
-            return Ok(PlacementTime(0));
+            return Ok(MachineState::default());
         };
         let state = RegionState::decode(&state).map_err(|error| ReadError(error.to_string()))?;
-        Ok(RegionTime::decode(&state.machine)?.0)
+        Ok(MachineState::decode(&state.machine)?)
     }
 }
 

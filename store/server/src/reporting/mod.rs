@@ -1,57 +1,61 @@
 //! What the store tells placement, and what placement tells back.
 //!
-//! [`store`] sends a heartbeat of the store every second, [`regions`] one for each region that is
-//! led here: at once when its leader, epoch or peers changed, soon while something about it is
-//! under way or it is busy, otherwise now and then; with what was read and written meanwhile
-//! ([`flows`]). Orders come back on the same stream and are carried out by
-//! the region's leader ([`order`]); placement sees their outcome in later heartbeats. Peers
-//! without a leader ask placement whether they still belong to their region ([`orphans`]). Tombstones
-//! are told of, and go when placement says so ([`tombstones`]).
+//! A store registers at each start (`registration`). Then `store` sends its heartbeat every second, `regions`
+//! one for each region that is led here: at once when its leader, epoch or peers changed, soon while
+//! something about it is under way or it is busy, otherwise now and then; with what was read and written
+//! meanwhile ([`flows`]). Orders come back on the same stream and are carried out by the region's leader
+//! (`order`); placement sees their outcome in later heartbeats. Peers without a leader ask placement whether
+//! they still belong to their region ([`orphans`]). Tombstones are reported, and go when placement says so
+//! (`tombstones`).
 
+mod changed_regions;
 pub mod flows;
-mod news;
-pub mod order;
+mod intervals;
+mod order;
 pub mod orphans;
-pub mod regions;
+mod regions;
+mod registration;
 mod rhythm;
-pub mod store;
-pub mod tombstones;
+mod store;
+mod tombstones;
 mod version;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use tinykv_env::Env;
-use tinykv_node::handle::NodeHandle;
 use tinykv_node::identity::IdentityRecord;
 use tinykv_node::process::Stop;
-use tinykv_node::spawn::{Fatal, Tasks};
+use tinykv_node::spawn::Fatal;
+use tinykv_replica::StoreId;
+use tinykv_transaction::Timestamp;
 
 use crate::clock::PlacementClock;
-use crate::machine::RawMachine;
-use crate::placement::Placement;
+use crate::lock_waits::LockWaits;
+use crate::long_reads::LongReads;
+use crate::platform::Platform;
 use crate::splitting::Splitter;
 use crate::splitting::sizes::Sizes;
 
+pub use changed_regions::ChangedRegions;
 pub use flows::Flows;
-pub use news::News;
+pub use intervals::Intervals;
 
 /// What reporting works with.
 #[derive(Clone)]
 pub struct Reporting {
-    /// The regions, and who carries out orders.
-    pub node: NodeHandle<RawMachine>,
-    /// The disk and the clocks.
-    pub env: Arc<dyn Env>,
+    /// The node, the placement driver and the clocks.
+    pub platform: Arc<dyn Platform>,
+    /// This store.
+    pub store: StoreId,
     /// Where the data lies.
     pub data_dir: PathBuf,
-    /// To whom is reported.
-    pub placement: Arc<Placement>,
+    /// How often things are reported.
+    pub intervals: Intervals,
     /// Set by what placement tells.
     pub clock: Arc<PlacementClock>,
     /// What happened to regions since they were last reported.
-    pub news: Arc<News>,
+    pub changed_regions: Arc<ChangedRegions>,
     /// What placement told.
     pub told: Arc<Told>,
     /// Who splits regions.
@@ -60,8 +64,10 @@ pub struct Reporting {
     pub sizes: Arc<Sizes>,
     /// What is read and written here.
     pub flows: Arc<Flows>,
-    /// Where orders are carried out.
-    pub tasks: Tasks,
+    /// Which transactions wait here for the locks of others.
+    pub lock_waits: Arc<LockWaits>,
+    /// How far back transactional keys are read here.
+    pub long_reads: Arc<LongReads>,
     /// Ends reporting.
     pub stop: Stop,
     /// What happens when placement belongs to another cluster.
@@ -74,6 +80,11 @@ pub struct Told {
     wanted_replicas: AtomicU32,
     hears: AtomicBool,
     cluster_version: AtomicU32,
+    /// Up to where transactional keys can't be read any more, and where no transaction is left.
+    safe_point: AtomicU64,
+    cleared: AtomicU64,
+    /// The same, by the doing of this store; it tells placement.
+    cleared_here: AtomicU64,
     /// What the data directory says beside who lives in it.
     record: Arc<IdentityRecord>,
 }
@@ -85,6 +96,9 @@ impl Told {
             wanted_replicas: AtomicU32::default(),
             hears: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
+            safe_point: AtomicU64::default(),
+            cleared: AtomicU64::default(),
+            cleared_here: AtomicU64::default(),
             record,
         }
     }
@@ -107,6 +121,28 @@ impl Told {
             0 => None,
             wanted => Some(wanted),
         }
+    }
+
+    /// The safe point of transactional keys, and up to where no transaction is left that began before it.
+    pub fn history(&self) -> (Timestamp, Timestamp) {
+        let [safe_point, cleared] = [&self.safe_point, &self.cleared];
+        let timestamp = |told: &AtomicU64| Timestamp(told.load(Ordering::Relaxed));
+        (timestamp(safe_point), timestamp(cleared))
+    }
+
+    /// Up to where this store has ended all transactions, wherever they were.
+    pub fn cleared_here(&self) -> Timestamp {
+        Timestamp(self.cleared_here.load(Ordering::Relaxed))
+    }
+
+    /// This store has done so.
+    pub fn set_cleared_here(&self, upto: Timestamp) {
+        self.cleared_here.fetch_max(upto.0, Ordering::Relaxed);
+    }
+
+    fn set_history(&self, safe_point: u64, cleared: u64) {
+        self.safe_point.fetch_max(safe_point, Ordering::Relaxed);
+        self.cleared.fetch_max(cleared, Ordering::Relaxed);
     }
 
     /// Whether placement answered the last heartbeat.

@@ -10,7 +10,7 @@ use crate::splitting::Places;
 
 /// An order for one region.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub(super) struct Order {
     /// The region.
     pub group: GroupId,
     /// What its leader is to do.
@@ -19,7 +19,7 @@ pub struct Order {
 
 /// What a leader is to do.
 #[derive(Clone, Debug)]
-pub enum Task {
+pub(super) enum Task {
     /// Something it does by itself.
     Admin(AdminAction),
     /// Split the region, for which placement gives ids first.
@@ -33,7 +33,7 @@ pub enum Task {
 
 /// Why an order is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotCarriedOut {
+pub(super) enum NotCarriedOut {
     /// Placement did not accept the region's heartbeat.
     #[error("the heartbeat was refused: {0}")]
     HeartbeatRefused(String),
@@ -47,7 +47,7 @@ pub enum NotCarriedOut {
 
 /// What a response on the heartbeat stream asks for; `None` if nothing. `region` is what the store
 /// knows of the region, `neighbour` what it knows of others.
-pub fn order(
+pub(super) fn order(
     response: &pdpb::RegionHeartbeatResponse,
     region: Option<&Region>,
     neighbour: impl Fn(GroupId) -> Option<Region>,

@@ -21,25 +21,20 @@ use tinykv_replica::GroupStatus;
 use super::Reporting;
 use crate::placement::CallError;
 
-/// How often it is looked for them.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a peer has no leader before placement is asked about it: far longer than an election
-/// or than the news of a change of membership take.
-const LEADERLESS_FOR: Duration = Duration::from_secs(60);
-
 /// Looks for orphans until it is told to stop.
-pub async fn run(reporting: Reporting) {
+pub(super) async fn run(reporting: Reporting) {
     let mut leaderless = BTreeMap::new();
     while !reporting.stop.is_requested() {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            biased;
             () = reporting.stop.requested() => return,
+            () = reporting.platform.sleep(reporting.intervals.orphan_search) => {}
         }
-        let now = reporting.node.now();
+        let now = reporting.platform.now();
         for (group, peer) in long_leaderless(&reporting, &mut leaderless, now) {
             ask(&reporting, group, |status| status.peer.id == peer).await;
         }
-        for group in reporting.news.damaged() {
+        for group in reporting.changed_regions.damaged() {
             ask(&reporting, GroupId(group), |status| status.damaged).await;
         }
     }
@@ -52,7 +47,7 @@ fn long_leaderless(
     now: Duration,
 ) -> Vec<(GroupId, PeerId)> {
     let without = reporting
-        .node
+        .platform
         .directory()
         .all()
         .into_iter()
@@ -66,7 +61,7 @@ fn long_leaderless(
     *since = seen;
     let long = since
         .iter()
-        .filter(|(_, first)| now >= **first + LEADERLESS_FOR);
+        .filter(|(_, first)| now >= **first + reporting.intervals.leaderless);
     long.map(|(peer, _)| *peer).collect()
 }
 
@@ -80,12 +75,12 @@ async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStat
             return;
         }
     };
-    let status = reporting.node.status(group).await;
+    let status = reporting.platform.status(group).await;
     let Some(status) = status.filter(is_meant) else {
         return;
     };
     let peer = status.peer.id;
-    let directory = reporting.node.directory();
+    let directory = reporting.platform.directory();
     // A peer that has no region yet is behind.
     let version_here = |other| {
         let view = directory.group(other)?.view();
@@ -94,7 +89,7 @@ async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStat
     };
     if is_orphan(group, &status, &known, version_here) {
         tracing::info!(%group, %peer, "the region went on without this peer; it is destroyed");
-        reporting.node.destroy(group, peer);
+        reporting.platform.destroy(group, peer);
     }
 }
 
@@ -103,12 +98,12 @@ async fn look_up(
     reporting: &Reporting,
     group: GroupId,
 ) -> Result<Option<metapb::Region>, CallError> {
-    let known = reporting.placement.region(group.0).await?;
+    let known = reporting.platform.region(group).await?;
     if known.is_some() {
         return Ok(known);
     }
-    match reporting.node.status(group).await {
-        Some(status) => reporting.placement.region_at(&status.start).await,
+    match reporting.platform.status(group).await {
+        Some(status) => reporting.platform.region_at(&status.start).await,
         None => Ok(None),
     }
 }
@@ -122,11 +117,11 @@ pub fn is_orphan(
     known: &metapb::Region,
     version_here: impl Fn(GroupId) -> Option<u64>,
 ) -> bool {
-    let heir = GroupId(known.id);
+    let successor = GroupId(known.id);
     status.raft.leader.is_none()
-        && match heir == group {
+        && match successor == group {
             true => went_on_without(status.peer.id, status.epoch.conf_ver, known),
-            false => has_taken_over(status.epoch.version, known, version_here(heir)),
+            false => has_taken_over(status.epoch.version, known, version_here(successor)),
         }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use tinykv_keys::Asker;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Role};
@@ -11,13 +12,12 @@ use tinykv_replica::{
     AdminAction, AdminCommand, GroupStatus, Outcome, PeerRole, Region, RegionEpoch, RegionState,
 };
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use super::Reporting;
 use super::flows::Telling;
 use super::order::{NotCarriedOut, Order, Task, order};
 use super::rhythm::Rhythm;
+use crate::platform::Orders;
 use crate::service::{peer_to_proto, region_to_proto};
 use crate::splitting::sizes::measure;
 use crate::splitting::{Places, SplitReason};
@@ -28,17 +28,9 @@ const QUEUE_MAX: usize = 1024;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Regions whose shard is asked about them at a time.
 const ASKED_AT_ONCE: usize = 128;
-/// A peer that is silent for longer is reported as down.
-const DOWN_AFTER: Duration = Duration::from_secs(10);
-/// Time the leader has to carry out an order.
-const ORDER_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long after an order a region counts as "something is under way".
-const AFTER_ORDER: Duration = Duration::from_secs(5);
-
-type Orders = Streaming<pdpb::RegionHeartbeatResponse>;
 
 /// Reports until it is told to stop; a broken stream is opened again, to whoever leads then.
-pub async fn run(reporting: Reporting) {
+pub(super) async fn run(reporting: Reporting) {
     let mut reporter = Reporter {
         due: BTreeMap::new(),
         ordered: BTreeMap::new(),
@@ -51,22 +43,21 @@ pub async fn run(reporting: Reporting) {
         // one before it answers.
         reporter.note_all();
         reporter.send_due(&heartbeats).await;
-        let opening = reporter
-            .reporting
-            .placement
-            .region_heartbeats(ReceiverStream::new(stream));
+        let platform = Arc::clone(&reporter.reporting.platform);
         let opened = tokio::select! {
-            opened = opening => opened,
+            biased;
             () = reporter.reporting.stop.requested() => return,
+            opened = platform.region_heartbeats(stream) => opened,
         };
         match opened {
             Ok(orders) => reporter.report(&heartbeats, orders).await,
             Err(error) => tracing::debug!("cannot open the stream of heartbeats: {error}"),
         }
-        reporter.reporting.placement.forget_leader();
+        platform.forget_leader();
         tokio::select! {
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            biased;
             () = reporter.reporting.stop.requested() => {}
+            () = platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
@@ -95,7 +86,7 @@ enum Sent {
 
 impl Reporter {
     fn note_all(&mut self) {
-        for entry in self.reporting.node.directory().all() {
+        for entry in self.reporting.platform.directory().all() {
             self.due.insert(entry.group(), Duration::ZERO);
         }
     }
@@ -104,23 +95,25 @@ impl Reporter {
     async fn report(&mut self, heartbeats: &Heartbeats, mut orders: Orders) {
         loop {
             let patience = self.until_due();
+            let platform = Arc::clone(&self.reporting.platform);
             tokio::select! {
-                order = orders.message() => match order {
-                    Ok(Some(response)) => self.obey(&response),
-                    Ok(None) => return,
-                    Err(status) => {
+                biased;
+                () = self.reporting.stop.requested() => return,
+                order = orders.next() => match order {
+                    Some(Ok(response)) => self.obey(&response),
+                    None => return,
+                    Some(Err(status)) => {
                         tracing::debug!("the stream of heartbeats broke: {}", status.message());
                         return;
                     }
                 },
-                () = self.reporting.news.arrived() => {
-                    for group in self.reporting.news.take() {
+                () = self.reporting.changed_regions.arrived() => {
+                    for group in self.reporting.changed_regions.take() {
                         self.due.insert(group, Duration::ZERO);
                     }
                     self.send_due(heartbeats).await;
                 }
-                () = tokio::time::sleep(patience) => self.send_due(heartbeats).await,
-                () = self.reporting.stop.requested() => return,
+                () = platform.sleep(patience) => self.send_due(heartbeats).await,
             }
             if heartbeats.is_closed() {
                 return;
@@ -130,18 +123,18 @@ impl Reporter {
 
     /// How long nothing is due.
     fn until_due(&self) -> Duration {
-        let now = self.reporting.node.now();
+        let now = self.reporting.platform.now();
         let next = self.due.values().min();
         let wait = next.map_or(Duration::MAX, |at| at.saturating_sub(now));
         wait.max(LOOK_INTERVAL)
     }
 
     async fn send_due(&mut self, heartbeats: &Heartbeats) {
-        let now = self.reporting.node.now();
+        let now = self.reporting.platform.now();
         let due = self.due.iter().filter(|(_, at)| **at <= now);
         let due: Vec<GroupId> = due.map(|(group, _)| *group).collect();
         for groups in due.chunks(ASKED_AT_ONCE) {
-            let mut statuses = self.reporting.node.statuses_of(groups).await;
+            let mut statuses = self.reporting.platform.statuses_of(groups).await;
             for group in groups {
                 let status = statuses.remove(group);
                 match self.send(*group, status, now, heartbeats) {
@@ -175,21 +168,22 @@ impl Reporter {
         }
         self.told.insert(group, telling);
         self.open_if_complete(&status);
-        let ordered = self.ordered.get(&group).copied();
-        let rhythm = match is_under_way(&status, ordered, now) {
+        let after_order = self.reporting.intervals.order_time_max / 2;
+        let ordered = self.ordered.get(&group);
+        let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
+        let rhythm = match is_ordered || is_under_way(&status) {
             true => Rhythm::UnderWay,
             false if self.reporting.flows.is_busy(group) => Rhythm::Busy,
             false => Rhythm::AtRest,
         };
-        Sent::Again(rhythm.next(group, now))
+        Sent::Again(rhythm.next(group, now, &self.reporting.intervals))
     }
 
     fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
         let region = &status.state.as_ref()?.region;
         let known = self.reporting.sizes.of(region);
-        let contents = known.unwrap_or_else(|| measure(self.reporting.node.lsm(), region));
-        let mut heartbeat = heartbeat(status, region, DOWN_AFTER)?;
-        heartbeat.header = Some(self.reporting.placement.header());
+        let contents = known.unwrap_or_else(|| measure(self.reporting.platform.lsm(), region));
+        let mut heartbeat = heartbeat(status, region, self.reporting.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
         heartbeat.approximate_keys = contents.entries;
         Some(heartbeat)
@@ -203,7 +197,7 @@ impl Reporter {
         heartbeat: &mut pdpb::RegionHeartbeatRequest,
     ) -> Telling {
         let mut telling = self.told.get(&group).copied().unwrap_or_default();
-        let Some(entry) = self.reporting.node.directory().group(group) else {
+        let Some(entry) = self.reporting.platform.directory().group(group) else {
             return telling;
         };
         let flow = entry.traffic().flow();
@@ -213,7 +207,7 @@ impl Reporter {
             heartbeat.keys_written = told.flow.keys_written;
             heartbeat.bytes_read = told.flow.bytes_read;
             heartbeat.keys_read = told.flow.keys_read;
-            heartbeat.interval = Some(told.to_proto(self.reporting.env.wall_clock()));
+            heartbeat.interval = Some(told.to_proto(self.reporting.platform.env().wall_clock()));
         }
         if told.is_some() || telling.is_new() {
             telling.note(flow, now);
@@ -223,17 +217,17 @@ impl Reporter {
 
     fn obey(&mut self, response: &pdpb::RegionHeartbeatResponse) {
         let group = GroupId(response.region_id);
-        let entry = self.reporting.node.directory().group(group);
+        let entry = self.reporting.platform.directory().group(group);
         let view = entry.as_ref().map(|entry| entry.view());
         let state = view.as_ref().and_then(|view| view.state.as_deref());
         let neighbour = |group| {
-            let view = self.reporting.node.directory().group(group)?.view();
+            let view = self.reporting.platform.directory().group(group)?.view();
             Some(view.state.as_deref()?.region.clone())
         };
         match order(response, state.map(|state| &state.region), neighbour) {
             Ok(None) => {}
             Ok(Some(order)) => {
-                let now = self.reporting.node.now();
+                let now = self.reporting.platform.now();
                 self.ordered.insert(group, now);
                 self.carry_out(order);
             }
@@ -254,20 +248,25 @@ impl Reporter {
 
     fn split(&self, group: GroupId, epoch: RegionEpoch, places: Places) {
         let splitter = Arc::clone(&self.reporting.splitter);
-        self.reporting.tasks.spawn("split", async move {
+        let split = async move {
             let split = splitter.split(group, Some(epoch), places, SplitReason::Admin);
             if let Err(problem) = split.await {
                 splitter.complain(group, &problem);
             }
-        });
+        };
+        self.reporting.platform.spawn("split", Box::pin(split));
     }
 
     fn administer(&self, group: GroupId, action: AdminAction) {
-        let Reporting { node, news, .. } = &self.reporting;
-        let (node, news) = (node.clone(), Arc::clone(news));
-        self.reporting.tasks.spawn("order", async move {
+        let Reporting {
+            platform,
+            changed_regions,
+            ..
+        } = &self.reporting;
+        let deadline = platform.now() + self.reporting.intervals.order_time_max;
+        let (node, changed_regions) = (Arc::clone(platform), Arc::clone(changed_regions));
+        let order = async move {
             let what = describe(&action);
-            let deadline = node.now() + ORDER_TIME_MAX;
             match node.admin(group, action, deadline).await {
                 Outcome::Ok(_) => tracing::info!(%group, "{what}: done"),
                 Outcome::DefinitelyNot(refusal) => {
@@ -277,8 +276,9 @@ impl Reporter {
                     tracing::info!(%group, ?doubt, "{what}: may or may not have happened");
                 }
             }
-            news.note(group);
-        });
+            changed_regions.note(group);
+        };
+        platform.spawn("order", Box::pin(order));
     }
 
     /// Lets a region acknowledge writes once it has as many voters as placement wants (F4).
@@ -310,19 +310,18 @@ fn may_open(state: &RegionState, wanted_replicas: u32) -> bool {
     !state.open && voters.count() >= wanted_replicas as usize
 }
 
-fn is_under_way(status: &GroupStatus, ordered: Option<Duration>, now: Duration) -> bool {
+fn is_under_way(status: &GroupStatus) -> bool {
     let changing = status.state.as_ref().is_some_and(|state| {
         let peers = &state.region.peers;
         let is_frozen = state.merges.freeze().is_some();
         !state.open || is_frozen || peers.iter().any(|peer| peer.role != PeerRole::Voter)
     });
-    let ordered = ordered.is_some_and(|at| now < at + AFTER_ORDER);
-    changing || ordered || !status.pending_peers.is_empty()
+    changing || !status.pending_peers.is_empty()
 }
 
 /// What a leader tells about its region; `None` if it is no member of it any more. A peer that is
 /// silent for `down_after` is reported as down.
-pub fn heartbeat(
+fn heartbeat(
     status: &GroupStatus,
     region: &Region,
     down_after: Duration,

@@ -17,9 +17,8 @@ use crate::value::PlacementTime;
 
 /// Time between two heartbeats unless placement asks for another.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest and longest interval placement may ask for.
+/// The shortest interval placement may ask for.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Stores that one heartbeat tells of as unreachable.
 const UNREACHABLE_MAX: usize = 32;
@@ -28,40 +27,43 @@ const UNREACHABLE_MAX: usize = 32;
 ///
 /// Beside its stats a heartbeat says from where on this store splits regions, so that placement
 /// merges none that would be split again.
-pub async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
-    let started = reporting.env.wall_clock();
-    let mut interval = INTERVAL;
+pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
+    let platform = reporting.platform.as_ref();
+    let started = platform.env().wall_clock();
+    let mut interval = INTERVAL.min(reporting.intervals.store_heartbeat_max);
     let mut telling = Telling::default();
     let mut slowness = Slowness::default();
     let mut turn = Turn::default();
     let mut wants_presence = false;
     loop {
-        let (flow, now) = (reporting.flows.total(), reporting.node.now());
+        let (flow, now) = (reporting.flows.total(), platform.now());
         let told = telling.tell(flow, now);
         let mut stats = stats(&reporting, started, told);
-        stats.slow_score = slowness.look(reporting.node.latencies(), now);
-        let node = &reporting.node;
-        let removed = node.tombstones(turn.above(), tombstones::TOLD_MAX).await;
+        stats.slow_score = slowness.look(platform.latencies(), now);
+        let removed = platform.tombstones(turn.above(), tombstones::TOLD_MAX);
+        let removed = removed.await;
         turn.pass(&removed);
         let presence = match wants_presence {
-            true => node.presence().await.map(|presence| presence.0),
+            true => platform.presence().await.map(|presence| presence.0),
             false => None,
         };
         let heartbeat = pdpb::StoreHeartbeatRequest {
             header: None,
             stats: Some(stats),
-            unreachable_stores: unreachable(reporting.node.unreachable()),
+            unreachable_stores: unreachable(platform.unreachable()),
             region_split_size: split_size,
             region_split_qps: by_load.requests_per_s,
             region_split_flow: by_load.bytes_per_s,
-            is_out_of_space: reporting.node.is_out_of_space(),
+            is_out_of_space: platform.is_out_of_space(),
             tombstones: tombstones::to_proto(&removed),
             presence,
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version_required: reporting.told.record.versions().required,
             time_ms: reporting.clock.at(now).0,
+            cleared: reporting.told.cleared_here().0,
+            read_from_ms: reporting.long_reads.earliest_ms(now),
         };
-        let answer = reporting.placement.store_heartbeat(heartbeat).await;
+        let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || telling.is_new()) {
             telling.note(flow, now);
         }
@@ -85,14 +87,15 @@ pub async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
             return;
         }
         tokio::select! {
-            () = tokio::time::sleep(interval) => {}
+            biased;
             () = reporting.stop.requested() => {}
+            () = platform.sleep(interval) => {}
         }
     }
 }
 
 /// Stores that cannot be reached, as placement is told. Those first that were not for the longest.
-pub fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
+fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
     stores.sort_by_key(|it| std::cmp::Reverse(it.lasting));
     let told = stores.into_iter().take(UNREACHABLE_MAX);
     let told = told.map(|it| pdpb::UnreachableStore {
@@ -120,52 +123,56 @@ fn is_final(error: &CallError) -> bool {
 /// Takes note of what placement told; the time to the next heartbeat.
 fn hear(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
     let time = PlacementTime(answer.time_ms);
-    reporting.clock.observe(time, reporting.node.now());
+    reporting.clock.observe(time, reporting.platform.now());
     let before = reporting.told.wanted_replicas();
     reporting.told.set_wanted_replicas(answer.wanted_replicas);
     if reporting.told.wanted_replicas() != before {
         // Regions that wait for their replica count may have reached it.
-        for entry in reporting.node.directory().all() {
-            reporting.news.note(entry.group());
+        for entry in reporting.platform.directory().all() {
+            reporting.changed_regions.note(entry.group());
         }
     }
+    reporting
+        .told
+        .set_history(answer.safe_point, answer.cleared);
     for removed in &answer.forgotten {
         let (group, peer) = (GroupId(removed.region_id), PeerId(removed.peer_id));
-        reporting.node.forget_tombstone(group, peer);
+        reporting.platform.forget_tombstone(group, peer);
     }
-    match answer.interval_ms {
+    let interval = match answer.interval_ms {
         0 => INTERVAL,
-        ms => Duration::from_millis(u64::from(ms)).clamp(INTERVAL_MIN, INTERVAL_MAX),
-    }
+        ms => Duration::from_millis(u64::from(ms)),
+    };
+    interval.clamp(INTERVAL_MIN, reporting.intervals.store_heartbeat_max)
 }
 
 fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pdpb::StoreStats {
-    let node = &reporting.node;
-    let statistics = node.lsm().statistics();
+    let platform = reporting.platform.as_ref();
+    let statistics = platform.lsm().statistics();
     let used: u64 = statistics.levels.iter().map(|level| level.bytes).sum();
-    let available = reporting
-        .env
+    let available = platform
+        .env()
         .available_space(&reporting.data_dir)
         .unwrap_or_else(|error| {
             tracing::debug!("cannot tell the free space: {error}");
             0
         });
     let flow = told.map(|told| told.flow).unwrap_or_default();
-    let count = u32::try_from(node.directory().all().len()).unwrap_or(u32::MAX);
+    let count = u32::try_from(platform.directory().all().len()).unwrap_or(u32::MAX);
     pdpb::StoreStats {
-        store_id: node.identity().member_id,
+        store_id: reporting.store.0,
         capacity: used + available,
         available,
         used_size: used,
         region_count: count,
         start_time: u32::try_from(started.as_secs()).unwrap_or(u32::MAX),
-        is_busy: node.disk_is_low(),
+        is_busy: platform.disk_is_low(),
         bytes_written: flow.bytes_written,
         keys_written: flow.keys_written,
         bytes_read: flow.bytes_read,
         keys_read: flow.keys_read,
-        interval: told.map(|told| told.to_proto(reporting.env.wall_clock())),
-        damaged_regions_id: reporting.news.damaged(),
+        interval: told.map(|told| told.to_proto(platform.env().wall_clock())),
+        damaged_regions_id: reporting.changed_regions.damaged(),
         is_stopping: reporting.stop.is_requested(),
         ..pdpb::StoreStats::default()
     }

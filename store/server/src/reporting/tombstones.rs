@@ -4,30 +4,30 @@ use tinykv_proto::pdpb;
 use tinykv_raft::{GroupId, PeerId};
 
 /// Tombstones that one heartbeat tells of.
-pub const TOLD_MAX: usize = 256;
+pub(super) const TOLD_MAX: usize = 256;
 
 /// The part of the tombstones whose turn it is.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Turn {
+pub(super) struct Turn {
     /// Told of up to this group.
     told: GroupId,
 }
 
 impl Turn {
     /// The next part begins above this group.
-    pub fn above(self) -> GroupId {
+    pub(super) fn above(self) -> GroupId {
         self.told
     }
 
     /// A part was told: what follows is the next one, or the first again.
-    pub fn pass(&mut self, part: &[(GroupId, PeerId)]) {
+    pub(super) fn pass(&mut self, part: &[(GroupId, PeerId)]) {
         let last = part.last().filter(|_| part.len() == TOLD_MAX);
         self.told = last.map_or(GroupId::default(), |(group, _)| *group);
     }
 }
 
 /// Tombstones as placement is told of them.
-pub fn to_proto(part: &[(GroupId, PeerId)]) -> Vec<pdpb::RemovedPeer> {
+pub(super) fn to_proto(part: &[(GroupId, PeerId)]) -> Vec<pdpb::RemovedPeer> {
     let told = part.iter().map(|(group, peer)| pdpb::RemovedPeer {
         region_id: group.0,
         peer_id: peer.0,

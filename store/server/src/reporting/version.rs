@@ -21,7 +21,7 @@ pub(super) async fn follow(reporting: &Reporting, answer: &pdpb::StoreHeartbeatR
         return false;
     }
     let record = Arc::clone(&reporting.told.record);
-    let written = tokio::task::spawn_blocking(move || {
+    let written = reporting.platform.on_pool(move || {
         record.require(wanted)?;
         record.adopt(in_force)
     });
@@ -35,9 +35,6 @@ pub(super) async fn follow(reporting: &Reporting, answer: &pdpb::StoreHeartbeatR
             tracing::warn!("the cluster version cannot be written down: {error}");
             false
         }
-        Err(error) => {
-            tracing::warn!("the cluster version was not written down: {error}");
-            false
-        }
+        Err(_closed) => false,
     }
 }

@@ -13,7 +13,6 @@ use tinykv_node::identity::DataDir;
 use tinykv_node::process::Stop;
 use tinykv_node::reachable::warn_if_chosen;
 use tinykv_proto::{metapb, pdpb};
-use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 
 use crate::bootstrap::Plan;
@@ -100,9 +99,8 @@ pub(super) fn card(
     }
 }
 
-/// Tells placement that the store is here, and founds the cluster if nobody has. False when the
-/// store is to stop before that.
-pub(super) async fn report_for_duty(
+/// Founds the cluster if no store has. False when this one is to stop before that.
+pub(super) async fn found(
     placement: &Placement,
     card: &metapb::Store,
     node: &NodeHandle<RawMachine>,
@@ -119,38 +117,9 @@ pub(super) async fn report_for_duty(
         stop,
     };
     match founding.found().await {
-        None => return Ok(false),
-        Some(founded) => founded?,
-    }
-    let reported = placement
-        .insist(stop, || placement.put_store(card.clone()))
-        .await;
-    match reported {
         None => Ok(false),
-        Some(reported) => {
-            reported.map_err(|error| directory_failure(error, data_dir))?;
-            tracing::info!("joined the cluster");
-            Ok(true)
-        }
+        Some(founded) => founded.map(|()| true),
     }
-}
-
-/// An id that is drawn now tells those of new peers from those of peers that a damaged log may have
-/// lost.
-pub(super) async fn tell_new_peers(
-    placement: &Placement,
-    node: &NodeHandle<RawMachine>,
-    stop: &Stop,
-) -> Result<(), Failure> {
-    let drawn = placement.insist(stop, || placement.allocate(1)).await;
-    if let Some(ids) = drawn {
-        let first = PeerId(*ids.map_err(call_failure)?.start());
-        tracing::info!(
-            "log damage found earlier: peers with ids below {first} are treated as lost"
-        );
-        node.new_peers_from(first);
-    }
-    Ok(())
 }
 
 struct Founding<'a> {
@@ -263,7 +232,7 @@ impl Founding<'_> {
 
     async fn ask<T, F>(&self, call: impl Fn() -> F) -> Outcome<T>
     where
-        F: Future<Output = Result<T, CallError>>,
+        F: Future<Output = Result<T, CallError>> + Send,
     {
         let answer = self.placement.insist(self.stop, call).await?;
         Some(answer.map_err(call_failure))

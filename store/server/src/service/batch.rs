@@ -168,7 +168,14 @@ impl Batch {
 
 fn cost(asked: Option<&Asked>) -> usize {
     let answer = match asked {
-        Some(Asked::RawScan(_) | Asked::RawBatchScan(_) | Asked::RawBatchGet(_)) => LONG_ANSWER,
+        Some(
+            Asked::RawScan(_)
+            | Asked::RawBatchScan(_)
+            | Asked::RawBatchGet(_)
+            | Asked::Scan(_)
+            | Asked::BatchGet(_)
+            | Asked::ScanLock(_),
+        ) => LONG_ANSWER,
         _ => 0,
     };
     let bytes = asked.map_or(0, |asked| asked.encoded_len());

@@ -6,26 +6,36 @@
 use std::future::Future;
 use std::time::Duration;
 
+use tinykv_keys::Asker;
 use tinykv_proto::kvrpcpb::{self as pb, Context};
-use tinykv_proto::store;
+use tinykv_proto::{errorpb, store};
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use super::access::Guarded;
 use super::{Calls, Failed, Told, convert, deadline};
 use crate::checks::Target;
 use crate::limits::{self, Refused};
 use crate::space::Space;
 
 /// A request as a message: where it goes, and how its response tells of a failure.
-pub(super) trait Message {
+pub trait Message {
     /// What answers it.
     type Response: From<Told>;
 
     /// Names the region, and how keys are meant.
     fn context(&self) -> Option<&Context>;
+
+    /// How the client sees bounds, also when its request is refused.
+    fn asker(&self) -> Asker {
+        convert::space(self.context())
+            .unwrap_or(Space::Plain)
+            .asker()
+    }
 }
 
 /// A request that the store serves.
-pub(super) trait Call: Message {
+pub trait Call: Message + Guarded {
     /// Does what it asks for.
     fn carry_out(
         self,
@@ -38,13 +48,24 @@ impl Calls {
     /// Serves a call that came alone.
     pub(super) async fn serve<C: Call>(
         &self,
-        request: Request<C>,
+        mut request: Request<C>,
     ) -> Result<Response<C::Response>, Status> {
         let execution_ms = execution_ms(request.get_ref().context());
         let patience = deadline::patience(request.metadata(), execution_ms);
         let deadline = self.deadline(patience);
-        let response = self.respond(request.into_inner(), deadline).await;
+        let calls = self.on_behalf_of(&mut request);
+        let response = calls.respond(request.into_inner(), deadline).await;
         response.map(Response::new)
+    }
+
+    /// Answers a call of which nothing is known but what it says.
+    ///
+    /// # Errors
+    /// What the store cannot read at all.
+    pub async fn answer<C: Call>(&self, call: C) -> Result<C::Response, Status> {
+        // The context says how long the client waits, or nothing does.
+        let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
+        self.respond(call, self.deadline(patience)).await
     }
 
     /// Carries a call out. It is answered by what came of it or by why it was not carried out.
@@ -53,11 +74,11 @@ impl Calls {
         call: C,
         deadline: Duration,
     ) -> Result<C::Response, Status> {
-        // How the client sees bounds, also when its request is refused.
-        let space = convert::space(call.context()).unwrap_or(Space::Plain);
+        self.authorize(&call)?;
+        let asker = call.asker();
         match call.carry_out(self, deadline).await {
             Ok(response) => Ok(response),
-            Err(failed) => failed.tell(space.asker()).map(C::Response::from),
+            Err(failed) => failed.tell(asker).map(C::Response::from),
         }
     }
 }
@@ -124,6 +145,8 @@ messages!(
     store::RawExpireRequest => RawExpireResponse,
     store::RawGetExpiryRequest => RawGetExpiryResponse,
     store::RawTransactRequest => RawTransactResponse,
+    store::RawWriteRequest => RawWriteResponse,
+    store::RawLockingRequest => RawLockingResponse,
 );
 
 macro_rules! told_by_text {
@@ -145,6 +168,8 @@ told_by_text!(
     pb::RawDeleteResponse,
     pb::RawBatchDeleteResponse,
     pb::RawDeleteRangeResponse,
+    pb::DeleteRangeResponse,
+    pb::UnsafeDestroyRangeResponse,
     pb::RawGetKeyTtlResponse,
     pb::RawCasResponse,
     pb::RawChecksumResponse,
@@ -156,6 +181,8 @@ told_by_text!(
     store::RawExpireResponse,
     store::RawGetExpiryResponse,
     store::RawTransactResponse,
+    store::RawWriteResponse,
+    store::RawLockingResponse,
 );
 
 /// Responses without a text: one of their pairs carries it.
@@ -187,4 +214,93 @@ fn refusal(text: String) -> Option<pb::KvPair> {
         error: Some(error),
         ..pb::KvPair::default()
     })
+}
+
+/// Requests about the keys of transactions, which are routed by their encoding.
+macro_rules! routed_by_encoding {
+    ($($request:ident => $response:ident),* $(,)?) => {
+        $(impl Message for pb::$request {
+            type Response = pb::$response;
+
+            fn context(&self) -> Option<&Context> {
+                self.context.as_ref()
+            }
+
+            fn asker(&self) -> Asker {
+                Asker::Encoded
+            }
+        })*
+    };
+}
+
+routed_by_encoding!(
+    DeleteRangeRequest => DeleteRangeResponse,
+    UnsafeDestroyRangeRequest => UnsafeDestroyRangeResponse,
+);
+
+/// Requests of transactions whose responses have a `KeyError`. Clients heed that first, so a region error stands
+/// alone.
+macro_rules! transactional {
+    ($($request:ident => $response:ident),* $(,)?) => {
+        routed_by_encoding!($($request => $response),*);
+
+        $(impl From<Told> for pb::$response {
+            fn from(told: Told) -> Self {
+                let mut response = pb::$response::default();
+                (response.error, response.region_error) = refused(told);
+                response
+            }
+        })*
+    };
+}
+
+transactional!(
+    GetRequest => GetResponse,
+    BatchGetRequest => BatchGetResponse,
+    ScanRequest => ScanResponse,
+    CommitRequest => CommitResponse,
+    BatchRollbackRequest => BatchRollbackResponse,
+    TxnHeartBeatRequest => TxnHeartBeatResponse,
+    CheckTxnStatusRequest => CheckTxnStatusResponse,
+    CleanupRequest => CleanupResponse,
+    CheckSecondaryLocksRequest => CheckSecondaryLocksResponse,
+    ScanLockRequest => ScanLockResponse,
+    ResolveLockRequest => ResolveLockResponse,
+);
+
+/// The same for those whose responses have a list of errors.
+macro_rules! told_in_a_list {
+    ($($request:ident => $response:ident),* $(,)?) => {
+        routed_by_encoding!($($request => $response),*);
+
+        $(impl From<Told> for pb::$response {
+            fn from(told: Told) -> Self {
+                let mut response = pb::$response::default();
+                let (error, region_error) = refused(told);
+                response.errors.extend(error);
+                response.region_error = region_error;
+                response
+            }
+        })*
+    };
+}
+
+told_in_a_list!(
+    PrewriteRequest => PrewriteResponse,
+    PessimisticLockRequest => PessimisticLockResponse,
+    PessimisticRollbackRequest => PessimisticRollbackResponse,
+);
+
+/// What the client shows to its user, or a region error that it acts on.
+fn refused(Told { region_error, text }: Told) -> (Option<pb::KeyError>, Option<errorpb::Error>) {
+    match text.is_empty() {
+        true => (None, region_error),
+        false => {
+            let error = pb::KeyError {
+                abort: text,
+                ..pb::KeyError::default()
+            };
+            (Some(error), None)
+        }
+    }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_keys::Asker;
-use tinykv_proto::{errorpb, kvrpcpb, metapb};
+use tinykv_proto::{errorpb, kvrpcpb, metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
+use tinykv_transaction::Timestamp;
 
 use crate::checks::{RegionError, Target};
 use crate::limits::Refused;
@@ -38,6 +39,11 @@ pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
         V2 => Ok(Space::Keyspace),
         other => Err(Refused::ApiVersion(other)),
     }
+}
+
+/// A timestamp as placement tells it.
+pub fn timestamp(told: pdpb::Timestamp) -> Timestamp {
+    Timestamp::new(told.physical.unsigned_abs(), told.logical.unsigned_abs())
 }
 
 pub(crate) fn epoch(epoch: Option<metapb::RegionEpoch>) -> RegionEpoch {

@@ -5,10 +5,12 @@
 //! between them does not make cheaper for the asker.
 
 use bytes::Bytes;
+use tinykv_keys::engine;
 use tinykv_node::traffic::Traffic;
 use tinykv_node::traffic::reservoir::Span;
 
 use crate::command::Operation;
+use crate::command::locking::Locking;
 use crate::raw::ranges::Range;
 use crate::space::Space;
 
@@ -59,21 +61,32 @@ pub(super) fn on_sum(traffic: &Traffic, space: Space, ranges: &[Range], keys: u6
     }
 }
 
+/// Keys of transactions that were read.
+pub(super) fn sample_versions<'a>(traffic: &Traffic, keys: impl Iterator<Item = &'a Bytes>) {
+    if traffic.is_watched() {
+        traffic.sample(keys.map(|key| Span::key(&engine::newest(key))));
+    }
+}
+
 /// Keys a command writes; what it reads first does not count again.
 pub(super) fn keys_written(operation: &Operation) -> u64 {
     let keys = match operation {
-        Operation::AdvanceTime => 0,
+        Operation::AdvanceTime | Operation::RaiseSafePoint(_) | Operation::DropBodies(_) => 0,
+        Operation::Locking(Locking::Prepare(locks)) => locks.len(),
+        Operation::Locking(_) => 0,
         Operation::BatchPut(writes) => writes.len(),
         Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.len(),
         Operation::Put(_)
         | Operation::Delete { .. }
         | Operation::DeleteRange { .. }
+        | Operation::Destroy { .. }
         | Operation::CompareAndSwap { .. }
         | Operation::Increment { .. }
         | Operation::Append { .. }
         | Operation::PutIf { .. }
         | Operation::Expire { .. } => 1,
         Operation::Transaction(transaction) => transaction.steps.len(),
+        Operation::Percolator(command) => command.keys().len(),
     };
     keys as u64
 }
@@ -81,22 +94,16 @@ pub(super) fn keys_written(operation: &Operation) -> u64 {
 /// The same, for a sample.
 pub(super) fn spans_written(operation: &Operation) -> Vec<Span> {
     match operation {
-        Operation::AdvanceTime => Vec::new(),
-        Operation::BatchPut(writes) => writes.iter().map(|write| Span::key(&write.key)).collect(),
-        Operation::BatchDelete { keys } | Operation::Remove { keys } => {
-            keys.iter().map(|key| Span::key(key)).collect()
-        }
         Operation::DeleteRange { start, end } => vec![Span::range(start, end)],
-        Operation::Put(write) => vec![Span::key(&write.key)],
-        Operation::Delete { key }
-        | Operation::CompareAndSwap { key, .. }
-        | Operation::Increment { key, .. }
-        | Operation::Append { key, .. }
-        | Operation::PutIf { key, .. }
-        | Operation::Expire { key, .. } => vec![Span::key(key)],
-        Operation::Transaction(transaction) => {
-            transaction.keys().map(|key| Span::key(key)).collect()
+        Operation::Percolator(command) => {
+            let keys = command.keys().into_iter();
+            keys.map(|key| Span::key(&engine::newest(key))).collect()
         }
+        Operation::Locking(Locking::Prepare(locks)) => {
+            let keys = locks.iter().map(|lock| engine::raw(&lock.key));
+            keys.map(|key| Span::key(&key)).collect()
+        }
+        other => other.raw_keys().iter().map(|key| Span::key(key)).collect(),
     }
 }
 

@@ -1,11 +1,14 @@
 //! The calls of clients.
 //!
-//! [`Calls`] carries them out: reads in `read`, writes in `write`, and what both are for keys in `raw`. In
-//! front of that stands one implementation of `call::Call` for each request, from its fields to its
-//! response: TiKV's in `tikv_calls`, ours in `own_calls` and `transact`. `tikv` and `own` are the gRPC
-//! services, `batch` TiKV's stream of many calls. `check` is the service of a [`crate::check::Checker`].
+//! [`Calls`] carries them out: reads in `read`, writes in `write`, and what both are for keys in `raw` and
+//! `percolator`; `timestamps` is about those of transactions. In front of that stands one implementation of
+//! `call::Call` for each request, from its fields to its response: TiKV's in `tikv_calls` and
+//! `percolator_calls`, ours in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, `batch` TiKV's
+//! stream of many calls. `check` is the service of a [`crate::check::Checker`].
 
+mod access;
 mod batch;
+mod blocked;
 mod call;
 pub(crate) mod check;
 pub mod convert;
@@ -13,6 +16,7 @@ mod deadline;
 mod figures;
 mod load;
 mod raw;
+mod raw_write;
 mod read;
 mod split;
 mod transact;
@@ -20,8 +24,14 @@ mod write;
 
 mod own;
 mod own_calls;
+mod percolator;
+mod percolator_calls;
+mod percolator_errors;
+mod pessimistic;
+mod resolve;
 mod tikv;
 mod tikv_calls;
+mod timestamps;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +39,9 @@ use std::time::Duration;
 use figures::{Ended, Figures, Kind};
 use prometheus_client::registry::Registry;
 use tinykv_keys::Asker;
-use tinykv_node::handle::NodeHandle;
 use tinykv_node::memory::{Memory, Shares};
 use tinykv_node::process::Stop;
-use tinykv_node::spawn::Tasks;
+use tinykv_node::security::Session;
 use tinykv_proto::errorpb;
 use tinykv_replica::{Refusal, StoreId};
 use tonic::Status;
@@ -40,12 +49,16 @@ use tonic::Status;
 use crate::admission::Admission;
 use crate::checks::{RegionError, Target, without_dead_leader};
 use crate::clock::PlacementClock;
+use crate::commits::OpenCommits;
 use crate::limits::Refused;
-use crate::machine::RawMachine;
+use crate::lock_waits::LockWaits;
+use crate::long_reads::LongReads;
 use crate::outcome;
+use crate::platform::Platform;
 use crate::raw::read::Unanswered;
-use crate::reporting::Told as Reported;
+use crate::reporting::{Reporting, Told as Reported};
 use crate::splitting::Splitter;
+use crate::timestamps::Timestamps;
 
 pub(crate) use convert::{epoch, peer_to_proto, region_to_proto};
 
@@ -53,20 +66,26 @@ pub(crate) use convert::{epoch, peer_to_proto, region_to_proto};
 #[derive(Clone)]
 pub struct Calls {
     shared: Arc<Shared>,
+    /// The caller whose grants count; `None`: the store itself.
+    session: Option<Session>,
 }
 
 struct Shared {
     store: StoreId,
-    node: NodeHandle<RawMachine>,
+    /// Its tasks go on when their asker is gone.
+    platform: Arc<dyn Platform>,
     clock: Arc<PlacementClock>,
     admission: Admission,
-    /// Writes go on here when their asker is gone.
-    tasks: Tasks,
     /// Ends the streams of calls.
     stop: Stop,
     splitter: Arc<Splitter>,
     /// The cluster version in force.
     told: Arc<Reported>,
+    commits: Arc<OpenCommits>,
+    timestamps: Timestamps,
+    lock_waits: Arc<LockWaits>,
+    blocked: blocked::Blocked,
+    long_reads: Arc<LongReads>,
     figures: Figures,
     /// See [`Shares::message_bytes_max`].
     message_bytes_max: usize,
@@ -74,7 +93,7 @@ struct Shared {
 
 /// Why a call was not carried out.
 #[derive(Debug)]
-enum Failed {
+pub enum Failed {
     /// Not here, or not now.
     Region(RegionError),
     /// Not at all.
@@ -96,7 +115,7 @@ impl From<Refused> for Failed {
 }
 
 /// How a failure is told where the response has a text beside the region error.
-struct Told {
+pub struct Told {
     region_error: Option<errorpb::Error>,
     text: String,
 }
@@ -123,29 +142,31 @@ impl Failed {
 }
 
 impl Calls {
-    /// Carries out calls on the replicas of a node. `stop` ends streams of calls, which would
-    /// otherwise be open as long as their clients wish.
+    /// Carries out calls on the replicas of a store, which reports as told here. `stop` ends streams of
+    /// calls, which would otherwise be open as long as their clients wish.
     pub fn new(
-        node: NodeHandle<RawMachine>,
-        clock: Arc<PlacementClock>,
-        tasks: Tasks,
+        platform: Arc<dyn Platform>,
+        reporting: &Reporting,
         stop: Stop,
-        splitter: Arc<Splitter>,
-        told: Arc<Reported>,
-        memory: (&Shares, Memory),
+        (shares, memory): (&Shares, Memory),
     ) -> Calls {
         Calls {
+            session: None,
             shared: Arc::new(Shared {
-                store: StoreId(node.identity().member_id),
-                admission: Admission::new(node.lsm().clone(), memory.0, memory.1),
-                node,
-                clock,
-                tasks,
+                store: reporting.store,
+                admission: Admission::new(platform.lsm().clone(), shares, memory),
+                platform,
+                clock: Arc::clone(&reporting.clock),
                 stop,
-                splitter,
-                told,
+                splitter: Arc::clone(&reporting.splitter),
+                told: Arc::clone(&reporting.told),
+                commits: Arc::default(),
+                blocked: blocked::Blocked::default(),
+                timestamps: Timestamps::default(),
+                lock_waits: Arc::clone(&reporting.lock_waits),
+                long_reads: Arc::clone(&reporting.long_reads),
                 figures: Figures::default(),
-                message_bytes_max: memory.0.message_bytes_max(),
+                message_bytes_max: shares.message_bytes_max(),
             }),
         }
     }
@@ -180,12 +201,12 @@ impl Calls {
 
     /// The same error without a hint at a leader that is cut off from here, and maybe dead.
     fn sure(&self, error: RegionError) -> RegionError {
-        without_dead_leader(error, |store| self.shared.node.is_connected(store))
+        without_dead_leader(error, |store| self.shared.platform.is_connected(store))
     }
 
     /// The moment, on the monotonic clock, at which the asker stops waiting.
     fn deadline(&self, patience: Duration) -> Duration {
-        self.shared.node.now() + patience
+        self.shared.platform.now() + patience
     }
 }
 
@@ -196,6 +217,7 @@ impl From<Unanswered> for Failed {
         }
         match unanswered {
             Unanswered::TooLong => Failed::Refused(Refused::AnswerTooLong),
+            Unanswered::BelowSafePoint => Failed::Refused(Refused::BelowSafePoint),
             other => Failed::Broken(other.to_string()),
         }
     }

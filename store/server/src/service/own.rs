@@ -67,6 +67,20 @@ impl Store for Calls {
         self.serve(request).await
     }
 
+    async fn raw_write(
+        &self,
+        request: Request<pb::RawWriteRequest>,
+    ) -> Result<Response<pb::RawWriteResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_locking(
+        &self,
+        request: Request<pb::RawLockingRequest>,
+    ) -> Result<Response<pb::RawLockingResponse>, Status> {
+        self.serve(request).await
+    }
+
     async fn raw_transact(
         &self,
         request: Request<pb::RawTransactRequest>,

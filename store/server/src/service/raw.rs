@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::Region;
 
+use super::blocked::Waiter;
 use super::call::Destination;
 use super::read::First;
 use super::{Calls, Failed, load};
@@ -169,26 +170,48 @@ impl Calls {
         .await
     }
 
-    /// Carries out a write, with placement's time if it needs that.
+    /// Carries out a write, with placement's time if it needs that. Waits for locked keys.
     pub(super) async fn change(
         &self,
         to: &Destination,
-        operation: Operation,
+        mut operation: Operation,
     ) -> Result<Reply, Failed> {
         if operation.is_nothing() {
             return Ok(Reply::Done);
         }
-        let now = match needs_time(&operation) {
-            NeedsTime::Never => PlacementTime(0),
-            NeedsTime::IfKnown => self.time(),
+        let acquires = matches!(&operation, Operation::Locking(command) if command.acquires());
+        let (target, mut waiter) = (&to.target, Waiter::default());
+        loop {
+            if acquires {
+                self.give_way(target.region).await;
+            }
+            let now = self.time_for(&operation)?;
+            let blocker;
+            (blocker, operation) = match self.write(target, operation, now, to.deadline).await? {
+                Reply::Blocked(blocked) => *blocked,
+                Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
+                reply => return Ok(reply),
+            };
+            match acquires {
+                true => {
+                    waiter
+                        .wait_in_turn(self, target, &blocker, to.deadline)
+                        .await?
+                }
+                false => waiter.wait(self, target, &blocker, to.deadline).await?,
+            }
+        }
+    }
+
+    /// The time that the command of an operation carries.
+    pub(super) fn time_for(&self, operation: &Operation) -> Result<PlacementTime, Failed> {
+        match needs_time(operation) {
+            NeedsTime::Never => Ok(PlacementTime(0)),
+            NeedsTime::IfKnown => Ok(self.time()),
             NeedsTime::Always => match self.time() {
-                PlacementTime(0) => return Err(time_unknown()),
-                now => now,
+                PlacementTime(0) => Err(time_unknown()),
+                now => Ok(now),
             },
-        };
-        match self.write(&to.target, operation, now, to.deadline).await? {
-            Reply::Unreadable(error) => Err(Failed::Broken(error.to_string())),
-            reply => Ok(reply),
         }
     }
 }
@@ -226,7 +249,7 @@ fn ranges(space: Space, asked: &[pb::KeyRange], order: Order) -> Result<Vec<Rang
     checked.collect()
 }
 
-fn time_unknown() -> Failed {
+pub(super) fn time_unknown() -> Failed {
     Failed::Region(RegionError::Busy {
         reason: "placement's time, by which values expire, is not known yet",
         wait: Duration::from_millis(500),
@@ -272,8 +295,13 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::PutIf { .. }
         | Operation::Remove { .. }
         | Operation::Expire { .. }
+        | Operation::Locking(_)
         | Operation::Transaction(_) => true,
         Operation::AdvanceTime
+        | Operation::Percolator(_)
+        | Operation::RaiseSafePoint(_)
+        | Operation::DropBodies(_)
+        | Operation::Destroy { .. }
         | Operation::Put(_)
         | Operation::Delete { .. }
         | Operation::BatchPut(_)

@@ -5,15 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_lsm::Snapshot;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_node::directory::RegionEntry;
+use tinykv_node::lease::{Lease, read_in_lease};
 use tinykv_node::traffic::Traffic;
 use tinykv_replica::{Answer, Outcome, Region};
 
+use super::blocked::Waiter;
 use super::figures::Kind;
 use super::{Calls, Failed};
 use crate::checks::{Here, RegionError, Target, check_leader};
 use crate::command::Operation;
+use crate::command::locking::Serial;
 use crate::raw::read::{Depth, Unanswered, View};
+use crate::raw_locks::published;
 use crate::value::PlacementTime;
 
 /// How often a read moves the region's time before it gives up. Once is enough unless values
@@ -36,8 +41,8 @@ pub(super) enum First {
 struct Granted {
     snapshot: Snapshot,
     region: Arc<Region>,
-    /// Where the region's traffic is counted.
-    entry: Arc<RegionEntry>,
+    /// The latest lock on a raw key whose coordinator may have heard of it before the snapshot was taken.
+    locked: Serial,
 }
 
 impl Calls {
@@ -68,16 +73,37 @@ impl Calls {
         work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Clone + Send + 'static,
         count: impl FnOnce(&T, &Traffic),
     ) -> Result<T, Failed> {
-        for _ in 0..TIME_MOVES_MAX {
-            let patience = deadline.saturating_sub(self.shared.node.now());
+        let (mut time_moves, mut waiter) = (0, Waiter::default());
+        while time_moves < TIME_MOVES_MAX {
+            let patience = deadline.saturating_sub(self.shared.platform.now());
             let room = self.shared.admission.admit_read(patience).await?;
-            let granted = self.grant(target, deadline, &inside).await?;
-            let entry = Arc::clone(&granted.entry);
-            let answer = self.answer(granted, self.time(), first, work.clone()).await;
+            let entry = self.check_here(target)?;
+            // Before the snapshot, which may have a lock that is cleared a moment later.
+            let cleared = published(&entry).cleared;
+            let granted = self.grant(&entry, target, deadline, &inside).await?;
+            let now = self.time();
+            let may_have_locks = cleared < granted.locked && !planted(Mutant::RawLockOverlooked);
+            let work = work.clone();
+            let look = move |depth| {
+                work(&View {
+                    snapshot: &granted.snapshot,
+                    region: &granted.region,
+                    now,
+                    depth,
+                    may_have_locks,
+                })
+            };
+            let answer = self.look(first, look).await;
             // Moving the time is a write, which needs room of its own.
             drop(room);
             match answer {
-                Err(Unanswered::TimeBehind(now)) => self.move_time(target, now, deadline).await?,
+                Err(Unanswered::TimeBehind(now)) => {
+                    Box::pin(self.move_time(target, now, deadline)).await?;
+                    time_moves += 1;
+                }
+                Err(Unanswered::Blocked(blocker)) => {
+                    waiter.wait(self, target, &blocker, deadline).await?
+                }
                 Err(Unanswered::GoingDown) => {
                     return Err(Failed::Region(RegionError::NotLeader {
                         region: target.region,
@@ -100,22 +126,22 @@ impl Calls {
     /// Leave to read, with the snapshot.
     async fn grant(
         &self,
+        entry: &RegionEntry,
         target: &Target,
         deadline: Duration,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
     ) -> Result<Granted, Failed> {
-        let entry = self.check_here(target)?;
-        if let Some((snapshot, region)) = self.grant_in_lease(target, inside) {
+        if let Some((snapshot, region)) = self.grant_in_lease(entry, target, inside) {
             return Ok(Granted {
                 snapshot,
                 region,
-                entry,
+                locked: published(entry).locked,
             });
         }
         let outcome = self
             .shared
-            .node
-            .read(addressed(target, deadline), Some(target.epoch))
+            .platform
+            .read(addressed(target, deadline), target.epoch)
             .await;
         match outcome {
             Outcome::Ok(Answer::Read(_)) => {}
@@ -131,11 +157,12 @@ impl Calls {
                 }));
             }
         }
-        let snapshot = self.shared.node.lsm().snapshot();
+        let snapshot = self.shared.platform.lsm().snapshot();
         // The region as published after the snapshot was taken: had a split, a merge or the end
         // of the peer changed the data in it, it would show here.
-        let published = self.shared.node.directory().group(target.region);
-        let region = match published.as_deref().and_then(here) {
+        let current = self.shared.platform.directory().group(target.region);
+        let current = current.as_deref().filter(|it| std::ptr::eq(*it, entry));
+        let region = match current.and_then(here) {
             Some(here) if here.peer == target.peer => Arc::new(here.state.region.clone()),
             _ => {
                 return Err(Failed::Region(RegionError::RegionNotFound {
@@ -150,7 +177,7 @@ impl Calls {
         Ok(Granted {
             snapshot,
             region,
-            entry,
+            locked: published(entry).locked,
         })
     }
 
@@ -158,53 +185,39 @@ impl Calls {
     /// finds out.
     fn grant_in_lease(
         &self,
+        entry: &RegionEntry,
         target: &Target,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
     ) -> Option<(Snapshot, Arc<Region>)> {
         let region = RefCell::new(None);
-        let snapshot = self.shared.node.read_in_lease(target.region, |lease| {
+        let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
                 && lease.region.epoch.version == target.epoch.version
                 && inside(&lease.region).is_ok();
             region.replace(fits.then(|| Arc::clone(&lease.region)));
             fits
-        });
+        };
+        let platform = self.shared.platform.as_ref();
+        let snapshot = || platform.lsm().snapshot();
+        let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
         let snapshot = snapshot.ok()?;
         Some((snapshot, region))
     }
 
-    async fn answer<T: Send + 'static>(
+    async fn look<T: Send + 'static>(
         &self,
-        granted: Granted,
-        now: PlacementTime,
         first: First,
-        work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Send + 'static,
+        look: impl Fn(Depth) -> Result<T, Unanswered> + Send + 'static,
     ) -> Result<T, Unanswered> {
-        let Granted {
-            snapshot, region, ..
-        } = granted;
         if first == First::Memory {
-            let view = View {
-                snapshot: &snapshot,
-                region: &region,
-                now,
-                depth: Depth::Memory,
-            };
-            match work(&view) {
+            match look(Depth::Memory) {
                 Err(Unanswered::NotCached) => {}
                 answer => return answer,
             }
         }
-        let patient = move || {
-            work(&View {
-                snapshot: &snapshot,
-                region: &region,
-                now,
-                depth: Depth::Disk,
-            })
-        };
-        match self.shared.node.pool().run(patient).await {
+        let patient = move || look(Depth::Disk);
+        match self.shared.platform.on_pool(patient).await {
             Ok(answer) => answer,
             Err(_closed) => Err(Unanswered::GoingDown),
         }
@@ -224,7 +237,7 @@ impl Calls {
 
     /// Whether this store may be the one to ask; the region, if so.
     pub(super) fn check_here(&self, target: &Target) -> Result<Arc<RegionEntry>, RegionError> {
-        let entry = self.shared.node.directory().group(target.region);
+        let entry = self.shared.platform.directory().group(target.region);
         let here = entry.as_deref().and_then(here);
         match check_leader(target, self.shared.store, here.as_ref()) {
             Err(RegionError::EpochNotMatch { regions }) => Err(match regions.first() {
@@ -247,7 +260,7 @@ impl Calls {
             let last = regions.last().expect("one at least");
             let next = match last.end.is_empty() {
                 true => None,
-                false => self.shared.node.directory().find(&last.end),
+                false => self.shared.platform.directory().find(&last.end),
             };
             let state = next.and_then(|entry| entry.view().state.clone());
             match state {
@@ -268,6 +281,7 @@ pub(super) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::han
         peer: Some(target.peer),
         term: None,
         deadline,
+        answer_by: deadline,
     }
 }
 

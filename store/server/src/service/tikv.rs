@@ -1,5 +1,6 @@
-//! `tikvpb.Tikv` over gRPC: TiKV's raw calls, one by one and many on a stream.
+//! `tikvpb.Tikv` over gRPC: TiKV's calls, one by one and many on a stream.
 
+use tinykv_node::security::Session;
 use tinykv_proto::tikvpb::tikv_server::{Tikv, TikvServer};
 use tinykv_proto::{kvrpcpb as pb, tikvpb};
 use tonic::codec::CompressionEncoding;
@@ -20,6 +21,118 @@ pub(super) fn server(calls: Calls) -> TikvServer<Calls> {
 
 #[tonic::async_trait]
 impl Tikv for Calls {
+    async fn kv_get(
+        &self,
+        request: Request<pb::GetRequest>,
+    ) -> Result<Response<pb::GetResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_scan(
+        &self,
+        request: Request<pb::ScanRequest>,
+    ) -> Result<Response<pb::ScanResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_prewrite(
+        &self,
+        request: Request<pb::PrewriteRequest>,
+    ) -> Result<Response<pb::PrewriteResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_commit(
+        &self,
+        request: Request<pb::CommitRequest>,
+    ) -> Result<Response<pb::CommitResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_batch_get(
+        &self,
+        request: Request<pb::BatchGetRequest>,
+    ) -> Result<Response<pb::BatchGetResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_batch_rollback(
+        &self,
+        request: Request<pb::BatchRollbackRequest>,
+    ) -> Result<Response<pb::BatchRollbackResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_txn_heart_beat(
+        &self,
+        request: Request<pb::TxnHeartBeatRequest>,
+    ) -> Result<Response<pb::TxnHeartBeatResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_check_txn_status(
+        &self,
+        request: Request<pb::CheckTxnStatusRequest>,
+    ) -> Result<Response<pb::CheckTxnStatusResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_cleanup(
+        &self,
+        request: Request<pb::CleanupRequest>,
+    ) -> Result<Response<pb::CleanupResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_check_secondary_locks(
+        &self,
+        request: Request<pb::CheckSecondaryLocksRequest>,
+    ) -> Result<Response<pb::CheckSecondaryLocksResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_pessimistic_lock(
+        &self,
+        request: Request<pb::PessimisticLockRequest>,
+    ) -> Result<Response<pb::PessimisticLockResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_pessimistic_rollback(
+        &self,
+        request: Request<pb::PessimisticRollbackRequest>,
+    ) -> Result<Response<pb::PessimisticRollbackResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_scan_lock(
+        &self,
+        request: Request<pb::ScanLockRequest>,
+    ) -> Result<Response<pb::ScanLockResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn unsafe_destroy_range(
+        &self,
+        request: Request<pb::UnsafeDestroyRangeRequest>,
+    ) -> Result<Response<pb::UnsafeDestroyRangeResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn kv_resolve_lock(
+        &self,
+        request: Request<pb::ResolveLockRequest>,
+    ) -> Result<Response<pb::ResolveLockResponse>, Status> {
+        self.serve(request).await
+    }
+
     async fn raw_get(
         &self,
         request: Request<pb::RawGetRequest>,
@@ -108,15 +221,24 @@ impl Tikv for Calls {
         &self,
         request: Request<pb::SplitRegionRequest>,
     ) -> Result<Response<pb::SplitRegionResponse>, Status> {
-        let request = request.into_inner();
-        Ok(Response::new(self.answer_split_region(&request).await))
+        if let Some(session) = request.extensions().get::<Session>() {
+            let region = request
+                .get_ref()
+                .context
+                .as_ref()
+                .map_or(0, |it| it.region_id);
+            session.changed(&format!("ask for a split of region {region}"), None);
+        }
+        Ok(Response::new(
+            self.answer_split_region(request.get_ref()).await,
+        ))
     }
 
     async fn batch_commands(
         &self,
-        request: Request<Streaming<tikvpb::BatchCommandsRequest>>,
+        mut request: Request<Streaming<tikvpb::BatchCommandsRequest>>,
     ) -> Result<Response<BoxStream<tikvpb::BatchCommandsResponse>>, Status> {
-        let batch = Batch::new(self.clone(), request.into_inner());
+        let batch = Batch::new(self.on_behalf_of(&mut request), request.into_inner());
         Ok(Response::new(Box::pin(batch.answers())))
     }
 }

@@ -242,7 +242,7 @@ impl Call for pb::RawCasRequest {
     }
 }
 
-fn order(reverse: bool) -> Order {
+pub(super) fn order(reverse: bool) -> Order {
     match reverse {
         false => Order::Forward,
         true => Order::Reverse,
@@ -262,7 +262,7 @@ fn keys_max(limit: u32) -> usize {
 
 /// The ranges of a batch scan: one without an end goes up to the start of the next, as in TiKV, if that
 /// lies ahead.
-fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
+pub(super) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
     let is_ahead = |next: &Bytes, start: &Bytes| match order {
         Order::Forward => next > start,
         Order::Reverse => !next.is_empty() && (start.is_empty() || next < start),

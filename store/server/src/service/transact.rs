@@ -34,7 +34,7 @@ impl Call for pb::RawTransactRequest {
 }
 
 impl Calls {
-    async fn transact(
+    pub(super) async fn transact(
         &self,
         to: &Destination,
         transaction: Transaction,
@@ -99,7 +99,7 @@ fn swapped(done: bool, existed: bool) -> Transacted {
 }
 
 /// The transaction of a request.
-fn decode(command: &Bytes) -> Result<Transaction, Refused> {
+pub(super) fn decode(command: &Bytes) -> Result<Transaction, Refused> {
     match Command::decode(command).map_err(Refused::Malformed)? {
         Command {
             operation: Operation::Transaction(transaction),

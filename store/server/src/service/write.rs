@@ -1,13 +1,19 @@
-//! Writes: admitted, encoded once, proposed in a task of their own.
+//! Writes: admitted, encoded once, proposed.
 //!
-//! The task goes on when the asker's connection breaks or its time is over, because a server
-//! time-out drops the handler: what was admitted is accounted for until its fate is known. Nothing
+//! A proposal goes on in a task of its own when the client's connection breaks or its time is over, because
+//! that drops the handler: what was admitted is accounted for until its fate is known. Nothing
 //! is proposed after the asker's deadline (K4).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_replica::{Answer, Command as Envelope, Outcome, StoreId};
-use tokio::sync::oneshot;
+use futures::FutureExt;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::handle::Target as Address;
+use tinykv_raft::{GroupId, Term};
+use tinykv_replica::{Answer, Command as Envelope, Doubt, Outcome, StoreId};
+use tinykv_transaction::Command as Percolator;
+use tinykv_transaction::command::Prewrite;
 
 use super::figures::Kind;
 use super::read::addressed;
@@ -15,7 +21,9 @@ use super::{Calls, Failed, load};
 use crate::admission::frees_space;
 use crate::checks::{RegionError, Target};
 use crate::command::{Command, Operation, Reply};
+use crate::commits::{OpenCommit, OpenCommits};
 use crate::outcome;
+use crate::platform::{Platform, PlatformFuture};
 use crate::value::PlacementTime;
 
 /// When to come back while a store without space hands its leaderships over.
@@ -25,7 +33,7 @@ impl Calls {
     /// Placement's time, for a command whose decisions need it. A request with a time to live is
     /// refused while it is not known.
     pub(super) fn time(&self) -> PlacementTime {
-        self.shared.clock.at(self.shared.node.now())
+        self.shared.clock.at(self.shared.platform.now())
     }
 
     /// Carries out a write, as the leader of its region.
@@ -36,7 +44,26 @@ impl Calls {
         now: PlacementTime,
         deadline: Duration,
     ) -> Result<Reply, Failed> {
-        let outcome = self.try_write(target, operation, now, deadline).await;
+        let command = Command { now, operation };
+        let outcome = self.try_write(target, command, deadline, None).await;
+        self.count(Kind::Write, &outcome);
+        outcome
+    }
+
+    /// Locks the keys of a transaction, and commits it at a timestamp that is chosen here, as the leader of
+    /// this term.
+    pub(super) async fn write_and_choose(
+        &self,
+        target: &Target,
+        prewrite: Prewrite,
+        deadline: Duration,
+        term: Term,
+    ) -> Result<Reply, Failed> {
+        let command = Command {
+            now: PlacementTime(0),
+            operation: Operation::Percolator(Percolator::Prewrite(prewrite)),
+        };
+        let outcome = self.try_write(target, command, deadline, Some(term)).await;
         self.count(Kind::Write, &outcome);
         outcome
     }
@@ -44,53 +71,110 @@ impl Calls {
     async fn try_write(
         &self,
         target: &Target,
-        operation: Operation,
-        now: PlacementTime,
+        mut command: Command,
         deadline: Duration,
+        term: Option<Term>,
     ) -> Result<Reply, Failed> {
+        let operation = &command.operation;
         let entry = self.check_here(target)?;
-        if self.shared.node.disk_is_low() && !frees_space(&operation) {
+        if self.shared.platform.disk_is_low() && !frees_space(operation) {
             let view = entry.view();
             let peers = view.state.as_ref().map_or(0, |it| it.region.peers.len());
-            let lasts = self.shared.node.shortage_lasts();
+            let lasts = self.shared.platform.shortage_lasts();
             return Err(Failed::Region(no_space(self.shared.store, peers, lasts)));
         }
-        let keys = load::keys_written(&operation);
+        let keys = load::keys_written(operation);
         let spans = match entry.traffic().is_watched() {
-            true => load::spans_written(&operation),
+            true => load::spans_written(operation),
             false => Vec::new(),
         };
-        let command = Command { now, operation };
         let len = command.encoded_len();
-        let patience = deadline.saturating_sub(self.shared.node.now());
-        let permit = self.shared.admission.admit(len, patience).await?;
+        let patience = deadline.saturating_sub(self.shared.platform.now());
+        let sleep = |time| self.shared.platform.sleep(time);
+        let permit = self.shared.admission.admit(len, patience, sleep).await?;
+        // The last thing before it is proposed: what is chosen here is to be decided soon.
+        let commit = match &mut command.operation {
+            Operation::Percolator(Percolator::Prewrite(prewrite)) if term.is_some() => {
+                Some(choose(&self.shared.commits, target.region, prewrite))
+            }
+            _ => None,
+        };
         let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
         drop(command);
-        let (answer, outcome) = oneshot::channel();
-        let node = self.shared.node.clone();
-        let address = addressed(target, deadline);
-        self.shared.tasks.spawn("write", async move {
-            let outcome = node.propose(address, envelope).await;
-            drop(permit);
-            // The asker may be gone; then nobody is left to tell.
-            let _unheard = answer.send(outcome);
-        });
-        match outcome.await {
-            Ok(Outcome::Ok(Answer::Applied { reply, .. })) => {
+        let platform = &self.shared.platform;
+        // A commit stays open until the fate of its command is known, however long that takes.
+        let is_open = commit.is_some() && !planted(Mutant::OpenCommitForgotten);
+        let address = Address {
+            term,
+            answer_by: if is_open { Duration::MAX } else { deadline },
+            ..addressed(target, deadline)
+        };
+        let (proposer, commit) = (
+            Arc::clone(platform),
+            commit.filter(|_| !planted(Mutant::CommitClosedEarly)),
+        );
+        let proposal = Proposal {
+            platform: platform.as_ref(),
+            outcome: Some(Box::pin(async move {
+                let _held = (permit, commit);
+                let outcome = proposer.propose(address, envelope).await;
+                if is_open && matches!(outcome, Outcome::Ok(_)) && proposer.now() > deadline {
+                    crate::probe::hit("commit_applied_after_its_deadline");
+                }
+                outcome
+            })),
+        };
+        let outcome = match is_open {
+            false => proposal.outcome().await,
+            true => tokio::select! {
+                biased;
+                outcome = proposal.outcome() => outcome,
+                () = sleep(deadline.saturating_sub(platform.now())) => Outcome::Undetermined(Doubt::DeadlineExceeded),
+            },
+        };
+        match outcome {
+            Outcome::Ok(Answer::Applied { reply, .. }) => {
                 entry.traffic().on_write(keys, len as u64);
                 entry.traffic().sample(spans);
                 Ok(reply)
             }
-            Ok(Outcome::Ok(_)) => unreachable!("a command is answered by its reply"),
-            Ok(Outcome::DefinitelyNot(refusal)) => {
-                Err(Failed::Region(self.refused(refusal, target)))
-            }
-            Ok(Outcome::Undetermined(doubt)) => Err(Failed::Region(outcome::undetermined(doubt))),
-            Err(_) => Err(Failed::Region(RegionError::Undetermined {
-                reason: "the store went down before the write was confirmed",
-            })),
+            Outcome::Ok(_) => unreachable!("a command is answered by its reply"),
+            Outcome::DefinitelyNot(refusal) => Err(Failed::Region(self.refused(refusal, target))),
+            Outcome::Undetermined(doubt) => Err(Failed::Region(outcome::undetermined(doubt))),
         }
     }
+}
+
+/// A command on its way. If it is dropped before its outcome is known, a task waits for that.
+struct Proposal<'a> {
+    platform: &'a dyn Platform,
+    outcome: Option<PlatformFuture<'static, Outcome<Reply>>>,
+}
+
+impl Proposal<'_> {
+    async fn outcome(mut self) -> Outcome<Reply> {
+        let outcome = self.outcome.as_mut().expect("it is awaited once").await;
+        self.outcome = None;
+        outcome
+    }
+}
+
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.outcome.take() {
+            self.platform.spawn("write", Box::pin(outcome.map(drop)));
+        }
+    }
+}
+
+/// Enters the commit of a transaction, and writes its timestamp into the command.
+fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
+    let latest = prewrite.start.max(prewrite.for_update);
+    let earliest = latest.next().max(prewrite.min_commit);
+    let keys = prewrite.mutations.iter().map(|it| it.key.clone());
+    let commit = commits.enter(region, keys.collect(), earliest);
+    prewrite.chosen = commit.timestamp();
+    commit
 }
 
 /// Why a write that needs space is refused on a disk that has none. While another one of the region's

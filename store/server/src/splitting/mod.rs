@@ -21,14 +21,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_keys::{Asker, RoutingKey};
 use tinykv_lsm::LsmError;
-use tinykv_node::handle::NodeHandle;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Answer, Doubt, Outcome, Refusal, Region, RegionEpoch, SplitIds};
 
-use crate::machine::RawMachine;
-use crate::placement::{CallError, Placement};
-use crate::reporting::News;
+use crate::placement::CallError;
+use crate::platform::Platform;
+use crate::reporting::ChangedRegions;
 use crate::service::region_to_proto;
 use crate::space;
 
@@ -36,9 +35,6 @@ pub use pdpb::SplitReason;
 
 /// Keys one split takes, as the leader allows.
 pub const KEYS_MAX: usize = 64;
-
-/// Time the leader has to carry out a split.
-const SPLIT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Where a region is to be split.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,9 +140,10 @@ impl NotSplit {
 
 /// Splits the regions led here.
 pub struct Splitter {
-    node: NodeHandle<RawMachine>,
-    placement: Arc<Placement>,
-    news: Arc<News>,
+    platform: Arc<dyn Platform>,
+    changed_regions: Arc<ChangedRegions>,
+    /// Time the leader has to carry out a split.
+    time_max: Duration,
     under_way: Mutex<BTreeSet<GroupId>>,
     /// The last hopeless wish of each region, so that a repeated order is logged once.
     complained: Mutex<BTreeMap<GroupId, String>>,
@@ -165,16 +162,16 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Splitter {
-    /// Nothing is under way.
+    /// Nothing is under way. A leader has `time_max` to carry out a split.
     pub fn new(
-        node: NodeHandle<RawMachine>,
-        placement: Arc<Placement>,
-        news: Arc<News>,
+        platform: Arc<dyn Platform>,
+        changed_regions: Arc<ChangedRegions>,
+        time_max: Duration,
     ) -> Splitter {
         Splitter {
-            node,
-            placement,
-            news,
+            platform,
+            changed_regions,
+            time_max,
             under_way: Mutex::default(),
             complained: Mutex::default(),
         }
@@ -210,13 +207,13 @@ impl Splitter {
             keys,
             ids,
         };
-        let deadline = self.node.now() + SPLIT_TIME_MAX;
-        let parts = match self.node.admin(group, action, deadline).await {
+        let deadline = self.platform.now() + self.time_max;
+        let parts = match self.platform.admin(group, action, deadline).await {
             Outcome::Ok(Answer::Split(parts)) => parts,
             Outcome::Ok(_) => unreachable!("a split is answered by its parts"),
             Outcome::DefinitelyNot(refusal) => return Err(NotSplit::Refused(refusal)),
             Outcome::Undetermined(doubt) => {
-                self.news.note(group);
+                self.changed_regions.note(group);
                 return Err(NotSplit::Undetermined(doubt));
             }
         };
@@ -250,7 +247,8 @@ impl Splitter {
     }
 
     fn led_region(&self, group: GroupId) -> Result<Arc<Region>, NotSplit> {
-        let entry = self.node.directory().group(group).ok_or(NotSplit::NotLed)?;
+        let entry = self.platform.directory().group(group);
+        let entry = entry.ok_or(NotSplit::NotLed)?;
         let view = entry.view();
         match &view.state {
             Some(state) if view.leads => Ok(Arc::new(state.region.clone())),
@@ -259,8 +257,8 @@ impl Splitter {
     }
 
     async fn middle(&self, region: &Arc<Region>) -> Result<RoutingKey, NotSplit> {
-        let (lsm, region) = (self.node.lsm().clone(), Arc::clone(region));
-        let found = self.node.pool().run(move || middle::key(&lsm, &region));
+        let (lsm, region) = (self.platform.lsm().clone(), Arc::clone(region));
+        let found = self.platform.on_pool(move || middle::key(&lsm, &region));
         match found.await {
             Ok(Ok(Some(key))) => Ok(key),
             Ok(Ok(None)) => Err(NotSplit::NoMiddle),
@@ -276,7 +274,7 @@ impl Splitter {
         reason: SplitReason,
     ) -> Result<(Vec<SplitIds>, Vec<Bytes>), NotSplit> {
         let shown = shown(region);
-        let answer = self.placement.ask_batch_split(shown, keys, reason).await;
+        let answer = self.platform.ask_batch_split(shown, keys, reason).await;
         let (given, places) = answer.map_err(NotSplit::Placement)?;
         // Members of the first release name no places.
         let places = if places.is_empty() {
@@ -300,11 +298,11 @@ impl Splitter {
     /// Tells placement of all parts. If it does not hear this, heartbeats tell it.
     async fn report(&self, parts: &[Arc<Region>]) {
         let regions = parts.iter().map(|part| shown(part)).collect();
-        if let Err(error) = self.placement.report_batch_split(regions).await {
+        if let Err(error) = self.platform.report_batch_split(regions).await {
             tracing::debug!("cannot report a split to placement: {error}");
         }
         for part in parts {
-            self.news.note(part.id);
+            self.changed_regions.note(part.id);
         }
     }
 }

@@ -101,26 +101,27 @@ pub async fn run(reporting: Reporting, split_size: u64) {
     while !reporting.stop.is_requested() {
         look(&reporting, split_size).await;
         tokio::select! {
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            biased;
             () = reporting.stop.requested() => return,
+            () = reporting.platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
 
 async fn look(reporting: &Reporting, split_size: u64) {
-    let node = &reporting.node;
-    let led = node.directory().all().into_iter().filter_map(|entry| {
+    let platform = reporting.platform.as_ref();
+    let led = platform.directory().all().into_iter().filter_map(|entry| {
         let view = entry.view();
         view.state.clone().filter(|_| view.leads)
     });
     let outdated = reporting
         .sizes
-        .outdated(led.collect(), |origin| node.lsm().flushed_of(origin));
+        .outdated(led.collect(), |origin| platform.lsm().flushed_of(origin));
     if outdated.is_empty() {
         return;
     }
-    let lsm = node.lsm().clone();
-    let measured = node.pool().run(move || {
+    let lsm = platform.lsm().clone();
+    let measured = platform.on_pool(move || {
         let measured = outdated.into_iter().map(|(state, flushed)| {
             let contents = measure(&lsm, &state.region);
             (state, flushed, contents)
@@ -152,7 +153,7 @@ fn begin(reporting: &Reporting, group: GroupId, epoch: RegionEpoch, bytes: u64) 
         Arc::clone(&reporting.splitter),
         Arc::clone(&reporting.sizes),
     );
-    reporting.tasks.spawn("split by size", async move {
+    let split = async move {
         tracing::debug!(%group, bytes, "the region is large");
         let split = splitter.split(group, Some(epoch), Places::Middle, SplitReason::Size);
         match split.await {
@@ -164,7 +165,8 @@ fn begin(reporting: &Reporting, group: GroupId, epoch: RegionEpoch, bytes: u64) 
                 sizes.forget(group);
             }
         }
-    });
+    };
+    reporting.platform.spawn("split by size", Box::pin(split));
 }
 
 #[cfg(test)]

@@ -163,7 +163,7 @@ async fn of_each_kind(running: &Running) {
     };
     calls
         .send([
-            (1, Some(Asked::Get(UnservedRequest {}))),
+            (1, Some(Asked::Gc(UnservedRequest {}))),
             (2, Some(Asked::Coprocessor(UnservedRequest {}))),
             (3, None),
             (
@@ -202,12 +202,12 @@ async fn of_each_kind(running: &Running) {
         .await;
     let mut answers = calls.receive(7).await;
     let mut answer = |id| answers.remove(&id).expect("answered");
-    let Some(Answer::Get(unserved)) = answer(1) else {
+    let Some(Answer::Gc(unserved)) = answer(1) else {
         panic!("another call than the one asked")
     };
     assert_eq!(unserved.region_error, None, "clients would repeat it");
     let sentence = unserved.error.expect("told").abort;
-    assert!(sentence.contains("transactions"), "{sentence}");
+    assert!(sentence.contains("not served"), "{sentence}");
     let Some(Answer::Coprocessor(unserved)) = answer(2) else {
         panic!("another call than the one asked")
     };

@@ -22,7 +22,7 @@ impl Running {
             .expect("the space is tiled")
     }
 
-    fn keyspace_context(&self, key: &[u8]) -> Option<pb::Context> {
+    pub(super) fn keyspace_context(&self, key: &[u8]) -> Option<pb::Context> {
         let region = self.region_of(key);
         Some(pb::Context {
             region_id: region.id,

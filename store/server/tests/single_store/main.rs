@@ -9,6 +9,7 @@ mod metrics;
 mod placement;
 mod ranges;
 mod splits;
+mod transactions;
 mod updates;
 
 use std::path::Path;

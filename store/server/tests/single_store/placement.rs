@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::ready;
 use parking_lot::Mutex;
+use tinykv_node::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::pd_server::{Pd, PdServer};
 use tinykv_proto::{metapb, pdpb};
 use tokio::net::TcpListener;
@@ -177,6 +178,27 @@ impl Pd for Placement {
         }))
     }
 
+    async fn tso(
+        &self,
+        request: Request<Streaming<pdpb::TsoRequest>>,
+    ) -> Result<Response<BoxStream<pdpb::TsoResponse>>, Status> {
+        let placement = self.clone();
+        let answers = request.into_inner().map(move |request| {
+            let count = request?.count;
+            let drawn = placement.draw(u64::from(count));
+            Ok(pdpb::TsoResponse {
+                header: header(),
+                count,
+                timestamp: Some(pdpb::Timestamp {
+                    physical: placement.0.time_ms.load(Ordering::Relaxed) as i64,
+                    logical: *drawn.end() as i64,
+                    ..pdpb::Timestamp::default()
+                }),
+            })
+        });
+        Ok(Response::new(answers.boxed()))
+    }
+
     async fn ask_batch_split(
         &self,
         request: Request<pdpb::AskBatchSplitRequest>,
@@ -277,6 +299,7 @@ impl Pd for Placement {
             header: header(),
             wanted_replicas: 1,
             interval_ms: 100,
+            version: CLUSTER_VERSION_MAX,
             time_ms: self.0.time_ms.load(Ordering::Relaxed),
             ..pdpb::StoreHeartbeatResponse::default()
         }))

@@ -115,20 +115,20 @@ fn a_spare_segment_that_cannot_be_made_costs_a_second_attempt() {
         let files = wal.status().files;
         // The log itself was written to just now, so it is not synced here.
         life.env.inject(Fault::nth(SystemError::Io, 1).at(at));
-        let upkeep = wal.maintain().expect("nothing is final");
-        assert!(upkeep.postponed.is_some(), "{at:?}");
+        let maintenance = wal.maintain().expect("nothing is final");
+        assert!(maintenance.postponed.is_some(), "{at:?}");
         assert!(!wal.is_failed());
-        let upkeep = wal.maintain().expect("it passes");
-        assert_eq!(upkeep.postponed, None, "{at:?}");
+        let maintenance = wal.maintain().expect("it passes");
+        assert_eq!(maintenance.postponed, None, "{at:?}");
         assert_eq!(wal.status().files, files + 1, "{at:?}");
         let marker = Path::new(DIR).join("FSYNC_FAILED");
         assert!(!life.env.exists(&marker).expect("exists"));
     }
 }
 
-/// The page of the grave never reached the disk, and the cache that says otherwise goes with the power.
+/// The page of the tombstone never reached the disk, and the cache that says otherwise goes with the power.
 #[test]
-fn a_grave_read_after_a_failed_sync_stays() {
+fn a_tombstone_read_after_a_failed_sync_stays() {
     let life = Life::new(3);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");
@@ -136,7 +136,7 @@ fn a_grave_read_after_a_failed_sync_stays() {
     wal.sync().expect("sync");
     wal.append(&Batch::from(vec![Record::Tombstone {
         group: GROUP,
-        payload: Bytes::from_static(b"grave"),
+        payload: Bytes::from_static(b"tombstone"),
     }]))
     .expect("append");
     life.env.fail_sync_at(life.env.sync_count() + 1);
@@ -146,7 +146,7 @@ fn a_grave_read_after_a_failed_sync_stays() {
     for _ in 0..2 {
         let (wal, recovered) = open(&life);
         assert_eq!(recovered.groups.keys().next(), None);
-        assert_eq!(recovered.tombstones[&GROUP], "grave");
+        assert_eq!(recovered.tombstones[&GROUP], "tombstone");
         drop(wal);
         life.env.crash(CrashMode::DropUnsynced);
     }
@@ -169,7 +169,11 @@ fn a_full_disk_shows_before_the_write_and_passes() {
     wal.sync().expect("what was reserved is there");
     assert!(matches!(full, WalError::DiskFull(_)), "{full}");
     assert!(index > 20, "the reserved segment was used: {index}");
-    assert!(wal.maintain().expect("no error of the upkeep").low_on_space);
+    assert!(
+        wal.maintain()
+            .expect("no error of the maintenance")
+            .low_on_space
+    );
     let reader = wal.reader();
     let last = reader.extent(GROUP).expect("there").last.index;
     assert_eq!(last, LogIndex(index - 1), "nothing of it was written");
@@ -220,6 +224,34 @@ fn a_full_log_is_freed_by_a_truncation() {
         .entries(GROUP, LogIndex(1), LogIndex(2), 100)
         .expect_err("cut off");
     assert!(matches!(error, ReadError::Truncated { .. }), "{error}");
+}
+
+#[test]
+fn every_batch_finds_room_once_the_pins_are_cut() {
+    // Entries of about half a segment take as many segments after they were copied as before.
+    let sizes = (500..12_000)
+        .step_by(1_500)
+        .chain((8_000..8_200).step_by(20));
+    for (bytes, count) in sizes.flat_map(|bytes| [1, 4, 30].map(|count| (bytes, count))) {
+        let life = Life::new(5);
+        let (mut wal, _) = open(&life);
+        wal.append(&birth(GROUP)).expect("append");
+        for number in 0..20 {
+            let batch = entries(GROUP, 1 + number * count, count, bytes);
+            let is_written = (0..100).any(|_| {
+                if wal.append(&batch).is_ok() {
+                    return true;
+                }
+                for (group, index) in wal.maintain().expect("maintain").pinned {
+                    let upto = entry(index.0, 0).id;
+                    let cut = Batch::from(vec![Record::Truncated { group, upto }]);
+                    wal.append(&cut).expect("a truncation is never refused");
+                }
+                false
+            });
+            assert!(is_written, "batch {number} of {count} × {bytes} bytes");
+        }
+    }
 }
 
 #[test]

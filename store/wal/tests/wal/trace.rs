@@ -195,15 +195,15 @@ impl Life {
 
     pub(crate) fn maintain(&mut self) -> bool {
         let result = self.wal.as_mut().expect("open").maintain();
-        let upkeep = match self.fate(result) {
-            Fate::Done(upkeep) => upkeep,
+        let maintenance = match self.fate(result) {
+            Fate::Done(maintenance) => maintenance,
             Fate::Refused => return true,
             Fate::Stopped => return false,
         };
-        assert_eq!(upkeep.unreadable, vec![]);
-        self.recycled += upkeep.recycled;
+        assert_eq!(maintenance.unreadable, vec![]);
+        self.recycled += maintenance.recycled;
         // A log that holds too much is truncated, as a flush would allow.
-        upkeep.pinned.is_empty() || self.make_room()
+        maintenance.pinned.is_empty() || self.make_room()
     }
 
     fn make_room(&mut self) -> bool {

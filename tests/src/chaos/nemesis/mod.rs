@@ -24,7 +24,7 @@ use super::network::Network;
 use super::tool::{faketime, find};
 use partition::Shape;
 
-/// A kind of bad luck.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Nemesis {
     /// `kill -9` of one process, sometimes of several, sometimes of all.

@@ -5,22 +5,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
-use tinykv_proto::placement::{OverviewResponse, RegionStatus};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::exact::{Exact, ExactLoad, KEYS, key};
 use crate::cluster::health::overview;
 use crate::cluster::load::client;
-use crate::cluster::operator::{move_peer, region_of, split, transfer_leader};
+use crate::cluster::operator::split;
+use crate::cluster::relocation::{move_to_free_store, transfer_to_follower};
 
 use super::start;
 
 /// One more than the replicas, so that there is somewhere to move to.
 const STORES: usize = 4;
 
-/// How long one wish may take.
-const WISH_LIMIT: Duration = Duration::from_secs(60);
+/// How long one request may take.
+const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 
 /// A call may take so long, far more than a move needs.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub struct MovesReport {
 /// Splits, moves and hands over for so many rounds, and for at least so long.
 ///
 /// # Errors
-/// A call failed, a read was stale, or a wish did not come true.
+/// A call failed, a read was stale, or a request did not come true.
 pub async fn moves(
     binary: &Path,
     rounds: u64,
@@ -88,49 +88,21 @@ async fn one_round(
     report: &mut MovesReport,
 ) -> Result<(), String> {
     let begin = Instant::now();
-    split(placements, &[at], WISH_LIMIT).await?;
+    split(placements, &[at], REQUEST_LIMIT).await?;
     report.splits += 1;
     slowest(&mut report.slowest_ms[0], begin);
 
-    let (whole, region) = find(placements, at).await?;
-    let leader = region.leader.unwrap_or_default().store_id;
-    let peers = || region.region.iter().flat_map(|region| &region.peers);
-    if let Some(other) = peers().find(|peer| peer.store_id != leader) {
-        let begin = Instant::now();
-        transfer_leader(placements, at, other.store_id, WISH_LIMIT).await?;
-        report.transfers += 1;
-        slowest(&mut report.slowest_ms[1], begin);
-    }
-    let stores = whole
-        .stores
-        .iter()
-        .filter_map(|status| status.store.as_ref());
-    let free = stores
-        .map(|store| store.id)
-        .find(|id| peers().all(|peer| peer.store_id != *id));
-    if let Some(to) = free {
-        // The old leader's peer, which led until a moment ago.
-        let begin = Instant::now();
-        move_peer(placements, at, (leader, to), WISH_LIMIT).await?;
-        report.moves += 1;
-        slowest(&mut report.slowest_ms[2], begin);
-    }
-    Ok(())
-}
+    let begin = Instant::now();
+    let leader = transfer_to_follower(placements, at, REQUEST_LIMIT).await?;
+    report.transfers += 1;
+    slowest(&mut report.slowest_ms[1], begin);
 
-/// The cluster, and the region with a key once it has a leader.
-async fn find(placements: &[String], at: &str) -> Result<(OverviewResponse, RegionStatus), String> {
-    let deadline = Instant::now() + WISH_LIMIT;
-    while Instant::now() < deadline {
-        let Some(whole) = overview(placements).await else {
-            continue;
-        };
-        match region_of(&whole, at).cloned() {
-            Some(region) if region.leader.is_some() => return Ok((whole, region)),
-            _ => {}
-        }
-    }
-    Err(format!("the region of {at} has no leader"))
+    // The old leader's peer, which led until a moment ago.
+    let begin = Instant::now();
+    move_to_free_store(placements, at, Some(leader), REQUEST_LIMIT).await?;
+    report.moves += 1;
+    slowest(&mut report.slowest_ms[2], begin);
+    Ok(())
 }
 
 fn slowest(slowest: &mut u64, begin: Instant) {

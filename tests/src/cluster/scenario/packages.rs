@@ -11,8 +11,9 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::health::overview;
-use crate::cluster::operator::{move_peer, region_of, split, transfer_leader};
+use crate::cluster::operator::split;
 use crate::cluster::packages::Packages;
+use crate::cluster::relocation::{move_to_free_store, transfer_to_follower};
 use crate::cluster::{Cluster, Node};
 
 use super::{start, wait};
@@ -26,8 +27,8 @@ const PARTS: usize = 12;
 /// How long a killed store stays down.
 const DOWN: Duration = Duration::from_millis(700);
 
-/// How long one wish may take.
-const WISH_LIMIT: Duration = Duration::from_secs(60);
+/// How long one request may take.
+const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long an import or export may take.
 const RUN_LIMIT: Duration = Duration::from_secs(3600);
@@ -126,29 +127,12 @@ async fn disturb(
     wait(cluster).await?;
 
     let placements = cluster.placements();
-    split(&placements, &[border], WISH_LIMIT).await?;
+    split(&placements, &[border], REQUEST_LIMIT).await?;
     report.splits += 1;
-    let whole = wait(cluster).await?;
-    let region = region_of(&whole, border).ok_or("the key space has a hole")?;
-    let leader = region.leader.unwrap_or_default().store_id;
-    let peers: Vec<u64> = region
-        .region
-        .iter()
-        .flat_map(|region| &region.peers)
-        .map(|peer| peer.store_id)
-        .collect();
-    if let Some(other) = peers.iter().find(|store| **store != leader) {
-        transfer_leader(&placements, border, *other, WISH_LIMIT).await?;
-        report.transfers += 1;
-    }
-    let stores = whole
-        .stores
-        .iter()
-        .filter_map(|status| status.store.as_ref());
-    if let Some(to) = stores.map(|store| store.id).find(|id| !peers.contains(id)) {
-        move_peer(&placements, border, (leader, to), WISH_LIMIT).await?;
-        report.moves += 1;
-    }
+    let leader = transfer_to_follower(&placements, border, REQUEST_LIMIT).await?;
+    report.transfers += 1;
+    move_to_free_store(&placements, border, Some(leader), REQUEST_LIMIT).await?;
+    report.moves += 1;
     Ok(())
 }
 

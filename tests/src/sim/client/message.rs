@@ -5,7 +5,9 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
-use tinykv_proto::{errorpb, kvrpcpb, store};
+use tinykv_proto::{kvrpcpb, store};
+use tinykv_store::service::Calls;
+use tonic::Status;
 
 /// A request on its way to a store, or its answer on the way back.
 #[derive(Clone, Debug)]
@@ -26,7 +28,7 @@ pub(in crate::sim) struct Mark {
 }
 
 macro_rules! methods {
-    ($($name:ident: $request:ty),* $(,)?) => {
+    ($($name:ident: $request:ty => $told:expr),* $(,)?) => {
         /// What kind of request it is.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(in crate::sim) enum Method {
@@ -39,11 +41,11 @@ macro_rules! methods {
             $($name($request)),*
         }
 
-        /// An answer.
-        #[derive(Clone, Debug)]
-        pub(in crate::sim) enum Told {
-            $($name(<$request as Ask>::Response)),*
-        }
+        $(impl From<$request> for Asked {
+            fn from(request: $request) -> Asked {
+                Asked::$name(request)
+            }
+        })*
 
         impl Method {
             /// Whether it may be repeated.
@@ -53,12 +55,18 @@ macro_rules! methods {
                 }
             }
 
-            /// The request in a packet.
-            pub(in crate::sim) fn request(self, bytes: &Bytes) -> Asked {
+            /// What the real store answers to a request.
+            pub(in crate::sim) async fn serve(
+                self,
+                calls: &Calls,
+                bytes: Bytes,
+            ) -> Result<Bytes, Status> {
                 match self {
                     $(Method::$name => {
-                        let decoded = <$request>::decode(bytes.clone());
-                        Asked::$name(decoded.expect("what was encoded can be decoded"))
+                        let decoded = <$request>::decode(bytes);
+                        let request = decoded.expect("what was encoded can be decoded");
+                        let response = calls.answer(request).await?;
+                        Ok(Bytes::from(response.encode_to_vec()))
                     }),*
                 }
             }
@@ -69,27 +77,21 @@ macro_rules! methods {
                     $(Method::$name => {
                         let decoded = <$request as Ask>::Response::decode(bytes.clone());
                         let response = decoded.expect("what was encoded can be decoded");
-                        wire::verdict::<$request>(response).map(Told::$name)
+                        wire::verdict::<$request>(response).map($told)
                     }),*
                 }
             }
         }
 
         impl Asked {
-            pub(in crate::sim) fn context(&self) -> Option<&kvrpcpb::Context> {
-                match self {
-                    $(Asked::$name(request) => request.context.as_ref()),*
-                }
-            }
-
-            pub(in crate::sim) fn method(&self) -> Method {
+            pub(super) fn method(&self) -> Method {
                 match self {
                     $(Asked::$name(_) => Method::$name),*
                 }
             }
 
             /// The request as a packet, for the region that the context names.
-            pub(super) fn packet(self, mark: Mark, context: kvrpcpb::Context) -> Packet {
+            pub(in crate::sim) fn packet(self, mark: Mark, context: kvrpcpb::Context) -> Packet {
                 let method = self.method();
                 let bytes = match self {
                     $(Asked::$name(mut request) => {
@@ -100,77 +102,46 @@ macro_rules! methods {
                 Packet { mark, method, bytes }
             }
         }
-
-        impl Told {
-            pub(in crate::sim) fn encode(&self) -> Bytes {
-                Bytes::from(match self {
-                    $(Told::$name(response) => response.encode_to_vec()),*
-                })
-            }
-        }
     };
 }
 
 methods!(
-    Get: kvrpcpb::RawGetRequest,
-    Put: kvrpcpb::RawPutRequest,
-    Delete: kvrpcpb::RawDeleteRequest,
-    Swap: kvrpcpb::RawCasRequest,
-    Append: store::RawAppendRequest,
-    Increment: store::RawIncrementRequest,
-    Scan: kvrpcpb::RawScanRequest,
-    BatchGet: kvrpcpb::RawBatchGetRequest,
-    BatchPut: kvrpcpb::RawBatchPutRequest,
-    DeleteRange: kvrpcpb::RawDeleteRangeRequest,
+    Get: kvrpcpb::RawGetRequest => Told::Get,
+    Put: kvrpcpb::RawPutRequest => |_| Told::Done,
+    Delete: kvrpcpb::RawDeleteRequest => |_| Told::Done,
+    Swap: kvrpcpb::RawCasRequest => Told::Swap,
+    Append: store::RawAppendRequest => Told::Append,
+    Increment: store::RawIncrementRequest => Told::Increment,
+    Scan: kvrpcpb::RawScanRequest => Told::Scan,
+    BatchGet: kvrpcpb::RawBatchGetRequest => Told::BatchGet,
+    BatchPut: kvrpcpb::RawBatchPutRequest => |_| Told::Done,
+    DeleteRange: kvrpcpb::RawDeleteRangeRequest => Told::DeleteRange,
+    Together: store::RawWriteRequest => |it| Told::Together(it.outcome),
+    // Their answers are read where they are asked.
+    Locking: store::RawLockingRequest => |_| Told::Done,
+    TransactionGet: kvrpcpb::GetRequest => |_| Told::Done,
+    Prewrite: kvrpcpb::PrewriteRequest => |_| Told::Done,
+    Commit: kvrpcpb::CommitRequest => |_| Told::Done,
+    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Told::Done,
+    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Told::Done,
+    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Told::Done,
+    ScanLock: kvrpcpb::ScanLockRequest => |_| Told::Done,
+    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Told::Done,
+    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Told::Done,
+    ResolveLock: kvrpcpb::ResolveLockRequest => |_| Told::Done,
 );
 
-impl Method {
-    /// The answer that tells of a failure, as the real store makes it.
-    pub(in crate::sim) fn failed(self, error: Option<errorpb::Error>, text: String) -> Told {
-        macro_rules! with_text {
-            ($name:ident, $($response:ident)::+ $(, $rest:expr)?) => {
-                Told::$name($($response)::+ {
-                    region_error: error,
-                    error: text,
-                    $(..$rest)?
-                })
-            };
-        }
-        match self {
-            Method::Get => with_text!(Get, kvrpcpb::RawGetResponse, Default::default()),
-            Method::Put => with_text!(Put, kvrpcpb::RawPutResponse),
-            Method::Delete => with_text!(Delete, kvrpcpb::RawDeleteResponse),
-            Method::Swap => with_text!(Swap, kvrpcpb::RawCasResponse, Default::default()),
-            Method::Append => with_text!(Append, store::RawAppendResponse, Default::default()),
-            Method::Increment => {
-                with_text!(Increment, store::RawIncrementResponse, Default::default())
-            }
-            Method::BatchPut => with_text!(BatchPut, kvrpcpb::RawBatchPutResponse),
-            Method::DeleteRange => with_text!(DeleteRange, kvrpcpb::RawDeleteRangeResponse),
-            Method::Scan => Told::Scan(kvrpcpb::RawScanResponse {
-                region_error: error,
-                kvs: refusal(text),
-                ..Default::default()
-            }),
-            Method::BatchGet => Told::BatchGet(kvrpcpb::RawBatchGetResponse {
-                region_error: error,
-                pairs: refusal(text),
-            }),
-        }
-    }
-}
-
-/// A refusal in an answer that is a list of pairs.
-fn refusal(text: String) -> Vec<kvrpcpb::KvPair> {
-    let error = kvrpcpb::KeyError {
-        abort: text,
-        ..Default::default()
-    };
-    match error.abort.is_empty() {
-        true => Vec::new(),
-        false => vec![kvrpcpb::KvPair {
-            error: Some(error),
-            ..Default::default()
-        }],
-    }
+/// An answer.
+#[derive(Clone, Debug)]
+pub(in crate::sim) enum Told {
+    /// There is nothing to say but that it was done.
+    Done,
+    Get(kvrpcpb::RawGetResponse),
+    Swap(kvrpcpb::RawCasResponse),
+    Append(store::RawAppendResponse),
+    Increment(store::RawIncrementResponse),
+    Scan(kvrpcpb::RawScanResponse),
+    BatchGet(kvrpcpb::RawBatchGetResponse),
+    DeleteRange(kvrpcpb::RawDeleteRangeResponse),
+    Together(Bytes),
 }

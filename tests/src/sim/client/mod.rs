@@ -14,6 +14,7 @@
 mod fates;
 mod message;
 mod task;
+mod together;
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub(super) use self::message::{Asked, Mark, Method, Packet, Told};
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// A key above every key that the lookups of a run know, and below the next one.
-const JUST_ABOVE: &str = "\u{7f}\u{7f}";
+const JUST_ABOVE: &[u8] = b"\x7f\x7f";
 
 /// What a client does next.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ pub(super) enum Next {
     },
     /// Find out who holds a key; remind the client after a time.
     Locate {
-        key: String,
+        key: Bytes,
         attempt: u64,
         remind: Duration,
     },
@@ -238,7 +239,7 @@ impl Client {
         let Some((mut task, mut finished, span)) = self.close(now) else {
             return Next::Nothing;
         };
-        let is_one = matches!(task, Task::One { .. });
+        let is_one = matches!(task, Task::One { .. } | Task::Together(_));
         let operations = task.on_told(told, &target.route, span, &self.keys);
         finished.operations.extend(operations);
         match is_one {
@@ -394,20 +395,15 @@ fn is_doubt(failure: &Failure) -> bool {
 
 /// A key in the region that a point means. Bounds are keys, or keys with something short behind
 /// them, so between a bound and the keys just below it there is no other.
-fn key_of(point: &Point) -> String {
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    match point {
-        Point::At(key) => text(key),
-        Point::Below(limit) => {
-            let limit = text(limit);
-            let last = limit.chars().last();
-            let Some(before) = last.and_then(|last| char::from_u32(u32::from(last) - 1)) else {
-                return JUST_ABOVE.to_owned();
-            };
-            let mut key = limit;
-            key.pop();
-            key.push(before);
-            key + JUST_ABOVE
-        }
-    }
+fn key_of(point: &Point) -> Bytes {
+    let limit = match point {
+        Point::At(key) => return key.clone(),
+        Point::Below(limit) => limit,
+    };
+    let below = match limit.split_last() {
+        None => JUST_ABOVE.to_vec(),
+        Some((0, before)) => before.to_vec(),
+        Some((last, before)) => [before, &[last - 1], JUST_ABOVE].concat(),
+    };
+    Bytes::from(below)
 }

@@ -15,12 +15,15 @@ use crate::checker::{Action, Operation, Outcome, Value};
 
 use super::super::workload::Wanted;
 use super::message::{Asked, Told};
+use super::together;
 
 /// Something wanted, on its way.
 #[derive(Debug)]
 pub(super) enum Task {
     /// One call.
     One { key: String, action: Action },
+    /// One call for several keys, ascending.
+    Together(Vec<(String, Action)>),
     /// Pages, each from one region.
     Scan(Pages),
     /// Reads, region by region.
@@ -45,6 +48,7 @@ impl Task {
         let pair = |(key, value): (String, Value)| (Bytes::from(key), Bytes::from(value));
         match wanted {
             Wanted::One { key, action } => Task::One { key, action },
+            Wanted::Together(actions) => Task::Together(actions.into_iter().collect()),
             Wanted::Scan {
                 from,
                 upto,
@@ -75,6 +79,7 @@ impl Task {
     pub(super) fn point(&self) -> Option<Point> {
         match self {
             Task::One { key, .. } => Some(Point::At(Bytes::from(key.clone()))),
+            Task::Together(actions) => Some(Point::At(actions.first()?.0.clone().into())),
             Task::Scan(pages) => pages.point(),
             Task::BatchGet(parts) => parts.point(),
             Task::BatchPut(parts) => parts.point(),
@@ -90,7 +95,9 @@ impl Task {
             }
             | Task::Scan(_)
             | Task::BatchGet(_) => Access::Read,
-            Task::One { .. } | Task::BatchPut(_) | Task::Remove(_) => Access::Write,
+            Task::One { .. } | Task::Together(_) | Task::BatchPut(_) | Task::Remove(_) => {
+                Access::Write
+            }
         }
     }
 
@@ -102,6 +109,7 @@ impl Task {
     pub(super) fn asked(&mut self, route: &Route) -> Asked {
         match self {
             Task::One { key, action } => asked(key, action),
+            Task::Together(actions) => Asked::Together(together::request(actions)),
             Task::Scan(pages) => Asked::Scan(pages.request(route)),
             Task::BatchGet(parts) => Asked::BatchGet(kvrpcpb::RawBatchGetRequest {
                 keys: parts.part(route).to_vec(),
@@ -134,6 +142,9 @@ impl Task {
             (Task::One { key, action }, told) => {
                 vec![span.operation(key, action.clone(), outcome(told), false)]
             }
+            (Task::Together(actions), Told::Together(answer)) => {
+                span.together(actions, together::outcomes(actions, &answer))
+            }
             (Task::Scan(pages), Told::Scan(response)) => {
                 let asked = pages.request(route);
                 pages.on_answer(route, response);
@@ -144,7 +155,7 @@ impl Task {
                 let names: Vec<String> = parts.take().iter().map(text).collect();
                 span.reads(&names, &response.pairs)
             }
-            (Task::BatchPut(parts), Told::BatchPut(_)) => span.puts(parts.take(), &Outcome::Done),
+            (Task::BatchPut(parts), Told::Done) => span.puts(parts.take(), &Outcome::Done),
             (Task::Remove(removal), Told::DeleteRange(response)) => {
                 let asked = removal.request(route);
                 removal.on_answer(route, response);
@@ -167,6 +178,10 @@ impl Task {
                 let operation = span.operation(key, action.clone(), outcome.clone(), false);
                 (vec![operation], GoesOn::No)
             }
+            Task::Together(actions) => (
+                span.together(actions, vec![outcome.clone(); actions.len()]),
+                GoesOn::No,
+            ),
             Task::Scan(_) | Task::BatchGet(_) => (Vec::new(), GoesOn::No),
             Task::BatchPut(parts) => (span.puts(parts.take(), outcome), GoesOn::Yes),
             Task::Remove(removal) => {
@@ -220,6 +235,15 @@ impl Span {
             self.operation(key, Action::Get, Outcome::Found(value), true)
         };
         keys.iter().map(read).collect()
+    }
+
+    /// Reads that failed show nothing.
+    fn together(self, actions: &[(String, Action)], outcomes: Vec<Outcome>) -> Vec<Operation> {
+        let all = actions.iter().zip(outcomes);
+        let all =
+            all.map(|((key, action), outcome)| self.operation(key, action.clone(), outcome, true));
+        all.filter(|it| it.succeeded() || it.action != Action::Get)
+            .collect()
     }
 
     fn puts(self, part: &[(Bytes, Bytes)], outcome: &Outcome) -> Vec<Operation> {
@@ -276,7 +300,7 @@ fn asked(key: &str, action: &Action) -> Asked {
 fn outcome(told: Told) -> Outcome {
     match told {
         Told::Get(response) => Outcome::Found((!response.not_found).then(|| text(&response.value))),
-        Told::Put(_) | Told::Delete(_) => Outcome::Done,
+        Told::Done => Outcome::Done,
         Told::Swap(response) => Outcome::Swapped {
             swapped: response.succeed,
             previous: (!response.previous_not_exist).then(|| text(&response.previous_value)),
@@ -315,6 +339,6 @@ fn in_range(keys: &[String], range: &(Bytes, Bytes)) -> Vec<String> {
     keys.iter().filter(inside).cloned().collect()
 }
 
-fn text(bytes: &Bytes) -> String {
+pub(super) fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

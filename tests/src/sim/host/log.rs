@@ -5,17 +5,17 @@ use std::time::Duration;
 use tinykv_replica::{Event, PersistToken, StateMachine};
 use tinykv_wal::{Batch, WalError};
 
-use super::super::happening::Context;
-use super::{Host, Trouble, Work};
+use super::super::event::Context;
+use super::{Host, HostError, Work};
 
 /// How long the log waits before it looks for space again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Jobs on the tree in one round of upkeep.
+/// Jobs on the tree in one round of maintenance.
 const JOBS_MAX: u32 = 4;
 
 impl<S: StateMachine> Host<S> {
     /// The log's thread writes what waits and begins to sync it.
-    pub(super) fn start_sync(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    pub(super) fn start_sync(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
@@ -27,7 +27,7 @@ impl<S: StateMachine> Host<S> {
         let mut result = Ok(());
         for work in &works {
             if !work.batch.is_empty() {
-                context.invariants.on_written(self.id, &work.batch);
+                context.invariants.durable.on_written(self.id, &work.batch);
                 result = running.wal.append(&work.batch).map(|_| ());
             }
             if result.is_err() {
@@ -39,7 +39,7 @@ impl<S: StateMachine> Host<S> {
         let was_stuck = std::mem::replace(&mut running.log_is_stuck, result.is_err());
         if written > 0 {
             running.wal_syncing = Some(works);
-            context.after(self.sync_time, self.id, self.life, Work::Synced);
+            context.after(self.computer.sync_time, self.id, self.life, Work::Synced);
         }
         match result {
             Ok(()) if was_stuck => {
@@ -47,7 +47,7 @@ impl<S: StateMachine> Host<S> {
                 Ok(())
             }
             Ok(()) => Ok(()),
-            Err(error) if !self.env.is_stopped() && error.is_passing() => {
+            Err(error) if !self.computer.env.is_stopped() && error.is_passing() => {
                 context.report.probe(match error {
                     WalError::Full { .. } => "log_waited_for_room",
                     WalError::DiskFull(_) => "log_waited_for_space",
@@ -59,13 +59,13 @@ impl<S: StateMachine> Host<S> {
                 context.after(RETRY_INTERVAL, self.id, self.life, Work::RetryLog);
                 Ok(())
             }
-            Err(error) => Err(self.trouble(&error)),
+            Err(error) => Err(self.failure(&error)),
         }
     }
 
     /// The log tries again to write what found no space. What frees space may stand behind what
     /// waits for it: cuts of logs are written ahead of their turn.
-    pub(super) fn retry_log(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    pub(super) fn retry_log(&mut self, context: &mut Context) -> Result<(), HostError> {
         self.maintain(context)?;
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -80,33 +80,33 @@ impl<S: StateMachine> Host<S> {
         if !cuts.is_empty() {
             match running.wal.append(&cuts) {
                 Ok(_) => {}
-                Err(error) if !self.env.is_stopped() && error.is_passing() => {
+                Err(error) if !self.computer.env.is_stopped() && error.is_passing() => {
                     if let Some(first) = running.wal_queue.first_mut() {
                         cuts.extend(std::mem::take(&mut first.batch));
                         first.batch = cuts;
                     }
                 }
-                Err(error) => return Err(self.trouble(&error)),
+                Err(error) => return Err(self.failure(&error)),
             }
         }
         self.start_sync(context)
     }
 
     /// The sync came back: promises leave, the shard hears of it, the next sync begins.
-    pub(super) fn on_synced(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    pub(super) fn on_synced(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
         match running.wal.sync() {
             Ok(_) => running.log_is_stuck = false,
-            Err(error) if !self.env.is_stopped() && error.is_passing() => {
+            Err(error) if !self.computer.env.is_stopped() && error.is_passing() => {
                 // Nothing is lost: the log keeps it all, and the next sync covers it again.
                 context.report.probe("log_synced_again");
                 running.log_is_stuck = true;
                 context.after(RETRY_INTERVAL, self.id, self.life, Work::Synced);
                 return Ok(());
             }
-            Err(error) => return Err(self.trouble(&error)),
+            Err(error) => return Err(self.failure(&error)),
         }
         let works = running.wal_syncing.take().unwrap_or_default();
         let mut newest = None;
@@ -118,7 +118,11 @@ impl<S: StateMachine> Host<S> {
         if let Some(token) = newest {
             self.notice(context, token);
         }
-        if self.running.as_ref().is_some_and(|it| it.is_upkeep_due) {
+        if self
+            .running
+            .as_ref()
+            .is_some_and(|it| it.is_maintenance_due)
+        {
             self.maintain(context)?;
         }
         self.start_sync(context)
@@ -127,7 +131,7 @@ impl<S: StateMachine> Host<S> {
     /// The promises have left; the shard hears of it when its thread gets a turn, and answers to
     /// them may be there first. Notices come in order.
     fn notice(&mut self, context: &mut Context, token: PersistToken) {
-        let is_late = context.random.chance(self.late_notice_one_in);
+        let is_late = context.random.chance(self.computer.late_notice_one_in);
         let now = context.now();
         let Some(running) = &mut self.running else {
             return;
@@ -147,7 +151,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Background threads: the log is maintained, the tree flushes and compacts.
-    pub(super) fn upkeep(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    pub(super) fn maintenance(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
@@ -166,7 +170,10 @@ impl<S: StateMachine> Host<S> {
         let flushed = running.flushed.take_news(running.engine.lsm());
         if !flushed.is_empty() {
             for (group, index) in &flushed {
-                context.invariants.on_flushed(self.id, *group, *index);
+                context
+                    .invariants
+                    .durable
+                    .on_flushed(self.id, *group, *index);
             }
             self.post(context, Event::Flushed(flushed));
         }
@@ -174,7 +181,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Flushes and compacts, if the tree says that there may be something to do.
-    fn work_on_tree(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    fn work_on_tree(&mut self, context: &mut Context) -> Result<(), HostError> {
         for _ in 0..JOBS_MAX {
             let Some(running) = &mut self.running else {
                 return Ok(());
@@ -194,11 +201,11 @@ impl<S: StateMachine> Host<S> {
             });
             match job.run() {
                 Ok(_) => {}
-                // Tried again at the next upkeep.
-                Err(error) => match self.engine_trouble(&error) {
-                    Some(trouble) => return Err(trouble),
+                // Tried again at the next maintenance.
+                Err(error) => match self.engine_failure(&error) {
+                    Some(failure) => return Err(failure),
                     None => {
-                        context.report.probe("upkeep_without_space");
+                        context.report.probe("maintenance_without_space");
                         return Ok(());
                     }
                 },
@@ -208,38 +215,38 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// The log is recycled; one that is too long has the engine flush.
-    fn maintain(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    fn maintain(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
         // The log belongs to its thread: not while that syncs, but then right afterwards.
-        running.is_upkeep_due = running.wal_syncing.is_some();
-        if running.is_upkeep_due {
+        running.is_maintenance_due = running.wal_syncing.is_some();
+        if running.is_maintenance_due {
             return Ok(());
         }
-        let upkeep = match running.engine.maintain(&mut running.wal) {
-            Ok(upkeep) => upkeep,
-            Err(error) => return self.engine_trouble(&error).map_or(Ok(()), Err),
+        let maintenance = match running.engine.maintain(&mut running.wal) {
+            Ok(maintenance) => maintenance,
+            Err(error) => return self.engine_failure(&error).map_or(Ok(()), Err),
         };
-        if upkeep.recycled > 0 {
+        if maintenance.recycled > 0 {
             context.report.probe("log_segment_recycled");
         }
-        if !upkeep.truncated.is_empty() {
+        if !maintenance.truncated.is_empty() {
             context.report.probe("log_cut_by_the_engine");
-            let cut = upkeep.truncated.into_iter().collect();
+            let cut = maintenance.truncated.into_iter().collect();
             self.post(context, Event::LogCut(cut));
         }
         Ok(())
     }
 
     /// What the log has just made durable, for the invariants.
-    fn note_durable(&self, context: &mut Context, batch: &Batch) -> Result<(), Trouble> {
+    fn note_durable(&self, context: &mut Context, batch: &Batch) -> Result<(), HostError> {
         let Some(running) = &self.running else {
             return Ok(());
         };
         let log = running.engine.log_reader();
         let last = |group| log.extent(group).map(|extent| extent.last);
-        let noted = context.invariants.on_durable(self.id, batch, last);
-        noted.map_err(Trouble::Violation)
+        let noted = context.invariants.durable.on_durable(self.id, batch, last);
+        noted.map_err(HostError::Violation)
     }
 }

@@ -4,16 +4,17 @@
 //! This file is its life and death; the modules below are what the threads of a real process do,
 //! one event at a time, in the order the driver demands.
 
+mod changes;
 mod clock;
-mod disk;
+mod computer;
 mod log;
-mod news;
+mod outside;
 mod recovery;
 mod snapshot;
 mod work;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,52 +29,40 @@ use tinykv_node::transport::{Destination, Roster};
 use tinykv_placement::core::MemberResolver;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
 use tinykv_replica::{
-    Destroy, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome, RegionEpoch,
-    RegionState, Shard, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness,
-    ValueFetch, WaiterId,
+    Destroy, EntryFetch, Event, Factory, LogWrite, LsmReader, Outcome, RegionEpoch, RegionState,
+    Shard, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness, ValueFetch,
+    WaiterId,
 };
 use tinykv_wal::{Wal, WalError, WalOptions};
 
-use super::happening::Context;
-use super::letter::destination;
+use super::envelope::destination;
+use super::event::Context;
+use super::invariants::Asked;
 use super::setup::Setup;
+use super::store::FIRST_STORE;
 
 pub(super) use clock::Clock;
+pub(super) use computer::Computer;
 
 /// From an event in the inbox to the run that takes it.
 const RUN_DELAY: Duration = Duration::from_micros(20);
 /// How long a read from disk takes.
 const FETCH_DELAY: Duration = Duration::from_micros(200);
 /// How often the background threads of a process look for work.
-const UPKEEP_INTERVAL: Duration = Duration::from_millis(50);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One process and its machine.
 pub(super) struct Host<S: StateMachine> {
     /// Its address, and the store id its peers live under.
     pub(super) id: StoreId,
-    pub(super) env: SimEnv,
+    pub(super) computer: Computer,
     /// Counts starts: what was scheduled for an earlier life is ignored.
     pub(super) life: u64,
     pub(super) running: Option<Running<S>>,
-    /// Until when it does nothing.
-    pub(super) paused_until: Duration,
-    /// How long a sync of the log takes.
-    pub(super) sync_time: Duration,
-    /// One notice in so many that the log is durable comes late; 0: none.
-    late_notice_one_in: u64,
-    /// What the disk will hold when the armed crash point is reached.
-    pub(super) crash_mode: CrashMode,
-    pub(super) clock: Clock,
     options: EngineOptions,
     pub(super) config: ShardConfig,
-    /// A leader that enters or leaves a joint configuration may fail right then (M11).
-    fails_in_joint: bool,
-    /// A process that starts, buries a peer or installs a snapshot may fail right then.
-    fails_in_jobs: bool,
-    /// The number of the sync that is to fail.
-    failing_sync: Option<u64>,
-    /// What was acknowledged here may be lost: the next start has to find out by itself.
-    pub(super) hurt: Option<Hurt>,
+    /// One renewal of a lease in so many withholds it from readers, who have to ask the shard; 0: none.
+    pub(super) withholds_one_in: u64,
     /// The version a region reached here in any life, whatever the disk kept of it.
     versions: BTreeMap<GroupId, u64>,
     /// Where other members of placement are, and who they have to be. Without it all are found.
@@ -96,22 +85,21 @@ pub(super) struct Running<S: StateMachine> {
     /// What the sync under way covers.
     wal_syncing: Option<Vec<LogWrite>>,
     /// The log is to be maintained as soon as its thread has synced.
-    is_upkeep_due: bool,
+    is_maintenance_due: bool,
     /// When the last notice that the log is durable reaches the shard.
     noticed_at: Duration,
     /// Regions in service here.
     pub(super) regions: BTreeMap<GroupId, Arc<RegionState>>,
-    pub(super) leases: BTreeMap<GroupId, LeaseCell>,
-    /// Groups that served reads in their lease since it was renewed.
-    pub(super) read_in_lease: BTreeSet<GroupId>,
+    /// When leave to read was asked for that the shard has yet to give.
+    reads: BTreeMap<WaiterId, (GroupId, Asked)>,
     /// As the services of a process see them.
     pub(super) directory: Arc<Directory>,
     /// Groups led from here, and in which term.
     pub(super) leads: BTreeMap<GroupId, Term>,
     /// Answers that nobody has taken yet.
     pub(super) outcomes: Vec<(WaiterId, Outcome<S::Reply>)>,
-    /// Groups of which there is news: a new range, other peers, another leader.
-    pub(super) news: Vec<GroupId>,
+    /// Groups that have changed: a new range, other peers, another leader.
+    pub(super) changed: Vec<GroupId>,
     next_snapshot: u64,
     flushed: FlushedIndexes,
     /// The changes of the tree after which it last had nothing to do.
@@ -147,7 +135,7 @@ pub(super) struct Content {
 
 /// Why a machine stopped working.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum HostError {
     /// It reached its crash point.
     Crashed,
     /// A sync failed: the process ends and does not try again (D4).
@@ -165,7 +153,7 @@ pub(super) enum Work {
     Run,
     Tick,
     /// The background threads look for work.
-    Upkeep,
+    Maintenance,
     /// The sync of the log came back.
     Synced,
     /// The log tries again to write what found no space.
@@ -201,26 +189,30 @@ impl<S: StateMachine> Host<S> {
         config.log_bytes_max = random.between(2, 64) << 10;
         config.log_bytes_silent_max = config.log_bytes_max / 2;
         config.memory_bytes_max = 4 << 10;
+        config.defers_commit_notices = id.0 >= FIRST_STORE;
         config.observe = true;
         Host {
             id,
-            env: SimEnv::new(random.next_u64()),
+            computer: Computer {
+                env: SimEnv::new(random.next_u64()),
+                clock,
+                paused_until: Duration::ZERO,
+                sync_time: Duration::from_micros(random.between(100, 3_000)),
+                late_notice_one_in: match random.chance(2) {
+                    true => random.between(2, 20),
+                    false => 0,
+                },
+                crash_mode: CrashMode::DropUnsynced,
+                fails_in_joint: random.chance(2),
+                fails_in_jobs: random.chance(2),
+                failing_sync: None,
+                hurt: None,
+            },
             life: 0,
             running: None,
-            paused_until: Duration::ZERO,
-            sync_time: Duration::from_micros(random.between(100, 3_000)),
-            late_notice_one_in: match random.chance(2) {
-                true => random.between(2, 20),
-                false => 0,
-            },
-            crash_mode: CrashMode::DropUnsynced,
-            fails_in_joint: random.chance(2),
-            fails_in_jobs: random.chance(2),
-            failing_sync: None,
-            hurt: None,
-            clock,
             options: options(random),
             config,
+            withholds_one_in: 0,
             versions: BTreeMap::new(),
             resolver: None,
         }
@@ -242,19 +234,19 @@ impl<S: StateMachine> Host<S> {
     /// Takes from the machine what the setup does not allow.
     pub(super) fn limited(mut self, setup: &Setup) -> Host<S> {
         if !setup.allows("drift") {
-            self.clock.steady();
+            self.computer.clock.steady();
         }
-        self.fails_in_joint &= setup.allows("joint");
-        self.fails_in_jobs &= setup.allows("crash_in_job");
+        self.computer.fails_in_joint &= setup.allows("joint");
+        self.computer.fails_in_jobs &= setup.allows("crash_in_job");
         if !setup.allows("late_notice") {
-            self.late_notice_one_in = 0;
+            self.computer.late_notice_one_in = 0;
         }
         self
     }
 
     /// Its own monotonic clock.
     pub(super) fn local(&self, context: &Context) -> Duration {
-        self.clock.local(context.now())
+        self.computer.clock.local(context.now())
     }
 
     /// Starts the process on what the disk holds.
@@ -262,7 +254,7 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         factory: Factory<S>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         self.life += 1;
         self.config.seed = self
             .config
@@ -270,70 +262,52 @@ impl<S: StateMachine> Host<S> {
             .wrapping_mul(31)
             .wrapping_add(self.id.0 + self.life);
         context.invariants.on_restart(self.id);
-        context.invariants.on_clock(self.id, self.clock);
+        context
+            .invariants
+            .rounds
+            .on_clock(self.id, self.computer.clock);
         context.lives.insert(self.id, self.life);
-        if self.life > 1 && self.fails_in_jobs && context.random.chance(4) {
+        if self.life > 1 && self.computer.fails_in_jobs && context.random.chance(4) {
             // Recovery is repeated, perhaps on what its first attempt has left.
             context.report.fault("crash_in_start");
-            self.crash_at_io(context.random.between(1, 40), self.crash_mode);
+            self.computer
+                .crash_at_io(context.random.between(1, 40), self.computer.crash_mode);
         }
         let now = self.local(context);
         let recovered = self.recover(context, now, factory);
-        let effects = recovered.map_err(|error| match self.engine_trouble(&error) {
-            Some(trouble) => trouble,
-            None => Trouble::Lacking,
+        let effects = recovered.map_err(|error| match self.engine_failure(&error) {
+            Some(failure) => failure,
+            None => HostError::Lacking,
         })?;
         let first = Duration::from_millis(context.random.below(50));
         context.after(first, self.id, self.life, Work::Tick);
-        context.after(first, self.id, self.life, Work::Upkeep);
+        context.after(first, self.id, self.life, Work::Maintenance);
         self.carry_out(context, effects)?;
         // What is damaged is on record from now on.
-        self.hurt = None;
+        self.computer.hurt = None;
         Ok(())
-    }
-
-    /// The process is gone, and of the disk stays what the mode says.
-    pub(super) fn crash(&mut self, mode: CrashMode) {
-        if self.sync_has_failed() && self.hurt.is_none() {
-            self.hurt = Some(Hurt::CrashedAtFailedSync);
-        }
-        self.running = None;
-        self.life += 1;
-        self.paused_until = Duration::ZERO;
-        self.failing_sync = None;
-        self.env.crash(mode);
-    }
-
-    /// Arms a crash in the middle of an I/O.
-    pub(super) fn crash_at_io(&mut self, ios: u64, mode: CrashMode) {
-        self.crash_mode = mode;
-        self.env.crash_at(self.env.io_count() + ios);
-    }
-
-    /// No crash is armed any more.
-    pub(super) fn mend(&mut self) {
-        self.env.crash_at(u64::MAX);
-        self.fails_in_joint = false;
-        self.fails_in_jobs = false;
     }
 
     /// An error of the storage layers is a crash if the machine reached its crash point, and the
     /// end of the process if a sync failed.
-    pub(super) fn trouble(&self, error: &dyn std::fmt::Display) -> Trouble {
-        match (self.env.is_stopped(), self.sync_has_failed()) {
-            (true, _) => Trouble::Crashed,
-            (false, true) => Trouble::SyncFailed,
-            (false, false) => Trouble::Violation(format!("store {}: {error}", self.id)),
+    pub(super) fn failure(&self, error: &dyn std::fmt::Display) -> HostError {
+        match (
+            self.computer.env.is_stopped(),
+            self.computer.sync_has_failed(),
+        ) {
+            (true, _) => HostError::Crashed,
+            (false, true) => HostError::SyncFailed,
+            (false, false) => HostError::Violation(format!("store {}: {error}", self.id)),
         }
     }
 
     /// The same of an error of the engine; `None` if it will pass. Any other that the engine would have
     /// tried again costs a real process a replica in the end.
-    pub(super) fn engine_trouble(&self, error: &EngineError) -> Option<Trouble> {
-        let is_over = self.env.is_stopped() || self.sync_has_failed();
+    pub(super) fn engine_failure(&self, error: &EngineError) -> Option<HostError> {
+        let is_over = self.computer.env.is_stopped() || self.computer.sync_has_failed();
         let is_full = matches!(error, EngineError::Wal(WalError::Full { .. }));
         let passes = error.kind() == ErrorKind::Retry && (is_full || will_pass(error));
-        (is_over || !passes).then(|| self.trouble(error))
+        (is_over || !passes).then(|| self.failure(error))
     }
 
     /// A name for somebody who waits.
@@ -341,6 +315,37 @@ impl<S: StateMachine> Host<S> {
         let running = self.running.as_mut()?;
         running.next_waiter += 1;
         Some(WaiterId(running.next_waiter))
+    }
+
+    /// Whether commands are refused because the log waits for space (D8).
+    pub(super) fn is_out_of_space(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.log_is_stuck)
+    }
+
+    /// Whether what was acknowledged here may be lost.
+    pub(super) fn is_hurt(&self) -> bool {
+        self.running.is_none() || self.broke_its_word()
+    }
+
+    /// Whether its disk broke its word in a way that it knows of, or soon will.
+    pub(super) fn broke_its_word(&self) -> bool {
+        self.computer.hurt.is_some()
+            || self.computer.failing_sync.is_some()
+            || !self.damaged().is_empty()
+    }
+
+    /// Groups whose replica here is damaged.
+    pub(super) fn damaged(&self) -> Vec<u64> {
+        let Some(running) = &self.running else {
+            return Vec::new();
+        };
+        let is_damaged = |group: &GroupId| {
+            let status = running.shard.status(*group);
+            status.is_some_and(|status| status.damaged)
+        };
+        let groups = running.shard.groups().filter(is_damaged);
+        groups.map(|group| group.0).collect()
     }
 
     /// A region in service here.
@@ -383,8 +388,7 @@ fn options(random: &mut Prng) -> EngineOptions {
         wal: WalOptions {
             segment_bytes: 16 << 10 << random.below(3),
             segments_target: random.between(3, 6) as u32,
-            // More than the target and what is reserved (9), so that it never fills for good; so few
-            // that writes have to wait for room now and then.
+            // So few that writes have to wait for room now and then.
             segments_max: 12,
             segments_spare: 1,
         },

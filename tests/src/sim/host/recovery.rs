@@ -1,6 +1,6 @@
 //! A process starts on what its disk holds, as `store/node` does it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tinykv_replica::{
 };
 use tinykv_wal::{Batch, Damage, Record};
 
-use super::super::happening::Context;
+use super::super::event::Context;
 use super::super::invariants::Found;
 use super::{Host, Hurt, Running, with_reader};
 
@@ -32,8 +32,9 @@ impl<S: StateMachine> Host<S> {
         factory: Factory<S>,
     ) -> Result<Effects<S::Reply>, EngineError> {
         let dir = Path::new("data");
-        self.failing_sync = None;
-        let (engine, recovery) = Engine::open(self.env.shared(), dir, self.options.clone())?;
+        self.computer.failing_sync = None;
+        let (engine, recovery) =
+            Engine::open(self.computer.env.shared(), dir, self.options.clone())?;
         let Recovery {
             mut writer,
             mut groups,
@@ -47,7 +48,7 @@ impl<S: StateMachine> Host<S> {
         }
         let is_new = groups.is_empty() && tombstones.is_empty();
         self.check_damage(&groups, &damaged);
-        if self.hurt == Some(Hurt::FailedSync) {
+        if self.computer.hurt == Some(Hurt::FailedSync) {
             // As the process does it when it finds its mark.
             let hit: Vec<GroupId> = groups.keys().copied().collect();
             writer.mark_damaged(&hit)?;
@@ -95,7 +96,7 @@ impl<S: StateMachine> Host<S> {
         }
         self.config.log_was_damaged = writer.was_damaged();
         let config = self.config.clone();
-        let (shard, effects) = with_reader(&self.env, engine.lsm(), |reader| {
+        let (shard, effects) = with_reader(&self.computer.env, engine.lsm(), |reader| {
             Shard::recover(config, factory, replicas, tombstones, reader, now)
         })
         .unwrap_or_else(|error| panic!("store {} does not recover: {error}", self.id));
@@ -109,15 +110,14 @@ impl<S: StateMachine> Host<S> {
             next_waiter: self.life << 32,
             wal_queue: Vec::new(),
             wal_syncing: None,
-            is_upkeep_due: false,
+            is_maintenance_due: false,
             noticed_at: Duration::ZERO,
             regions: BTreeMap::new(),
-            leases: BTreeMap::new(),
-            read_in_lease: BTreeSet::new(),
+            reads: BTreeMap::new(),
             directory: Arc::default(),
             leads: BTreeMap::new(),
             outcomes: Vec::new(),
-            news: Vec::new(),
+            changed: Vec::new(),
             next_snapshot: self.life << 32,
             flushed: FlushedIndexes::default(),
             idle_since: None,
@@ -131,7 +131,7 @@ impl<S: StateMachine> Host<S> {
 
     /// What is damaged is seen, and nothing else is called so.
     fn check_damage(&self, groups: &BTreeMap<GroupId, GroupRecovery>, damaged: &[Damage]) {
-        match self.hurt {
+        match self.computer.hurt {
             Some(Hurt::DamagedLog) => assert!(
                 groups.values().all(|found| found.log.damaged),
                 "D6: damage below the watermark is not seen: {groups:?}"
@@ -155,15 +155,15 @@ impl<S: StateMachine> Host<S> {
         let found = Found {
             groups: living.collect(),
             dead: tombstones.keys().copied().collect(),
-            is_damaged: self.hurt == Some(Hurt::DamagedLog),
+            is_damaged: self.computer.hurt == Some(Hurt::DamagedLog),
         };
         let applied = |group| {
             groups
                 .get(&group)
                 .map_or(LogIndex(0), |found| found.applied)
         };
-        let invariants = &mut context.invariants;
-        let checked = invariants.on_recovered(self.id, &found, applied);
+        let durable = &mut context.invariants.durable;
+        let checked = durable.on_recovered(self.id, &found, applied);
         checked.unwrap_or_else(|violation| panic!("{violation}"));
     }
 

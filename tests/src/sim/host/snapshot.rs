@@ -6,26 +6,26 @@ use bytes::Bytes;
 use tinykv_engine::EngineError;
 use tinykv_env::is_shortage;
 use tinykv_lsm::{Ingest, LsmError, OriginId, WriteBatch};
-use tinykv_node::transport::SnapshotHeader;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
-    Destroy, Event, InstallRecord, KeyRange, ReceivedSnapshot, RegionState, SnapshotHandle,
-    SnapshotInstall, SnapshotSend, StateMachine, read_pairs,
+    Destroy, Event, InstallRecord, KeyRange, RegionState, SnapshotHandle, SnapshotInstall,
+    SnapshotSend, StateMachine, read_pairs,
 };
 
-use super::super::happening::Context;
-use super::super::letter::through_the_wire;
+use super::super::event::Context;
 use super::work::SPACE_WAIT;
-use super::{Host, Job, Trouble, Work};
+use super::{Host, HostError, Job, Work};
 
 const SNAPSHOTS: &str = "snapshots";
+/// The tables of a snapshot, below the state of its region and above it.
+const DATA: [&str; 2] = ["low", "high"];
 
 impl<S: StateMachine> Host<S> {
     pub(super) fn send_snapshot(
         &mut self,
         context: &mut Context,
         send: SnapshotSend,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         context.report.probe("snapshot_sent");
         let Some(running) = &self.running else {
             return Ok(());
@@ -38,7 +38,7 @@ impl<S: StateMachine> Host<S> {
                 Ok(pairs) => data.extend(pairs),
                 // The sender gives up, and the leader sends another one.
                 Err(LsmError::Io { source }) if is_shortage(&source) => is_read = false,
-                Err(error) => return Err(self.trouble(&error)),
+                Err(error) => return Err(self.failure(&error)),
             }
         }
         data.sort();
@@ -51,56 +51,26 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// A snapshot has come over the network; whether it is here, whole and durably.
-    pub(in crate::sim) fn receive_snapshot(
-        &mut self,
-        context: &mut Context,
-        send: SnapshotSend,
-        data: &[(Bytes, Bytes)],
-    ) -> Result<bool, Trouble> {
-        let Some(running) = &mut self.running else {
-            return Ok(false);
-        };
-        let handle = SnapshotHandle(running.next_snapshot);
-        running.next_snapshot += 1;
-        if let Err(error) = self.keep_snapshot(handle, data) {
-            return match self.engine_trouble(&error) {
-                Some(trouble) => Err(trouble),
-                None => {
-                    context.report.probe("snapshot_without_space");
-                    Ok(false)
-                }
-            };
-        }
-        let header = through_the_wire(&SnapshotHeader {
-            message: send.message,
-            state: RegionState::clone(&send.state),
-        });
-        let received = ReceivedSnapshot {
-            message: header.message,
-            state: header.state,
-            handle,
-        };
-        self.post(context, Event::SnapshotReceived(Box::new(received)));
-        Ok(true)
-    }
-
-    fn keep_snapshot(
+    pub(super) fn keep_snapshot(
         &self,
         handle: SnapshotHandle,
         pairs: &[(Bytes, Bytes)],
     ) -> Result<(), EngineError> {
-        let env = self.env.shared();
+        let env = self.computer.env.shared();
         let dir = Path::new(SNAPSHOTS);
         env.create_dir_all(dir)?;
         env.sync_dir(Path::new(""))?;
-        let path = snapshot_path(handle, "data");
-        let mut writer = tinykv_lsm::SstWriter::create(&env, &path, &self.options.lsm)?;
-        for (key, value) in pairs {
-            writer.add(key, value)?;
-        }
-        if writer.finish()?.is_none() && env.exists(&path)? {
-            env.remove_file(&path)?;
+        // The state of the region stands between its data.
+        let middle = pairs.partition_point(|(key, _)| *key < S::state_key(GroupId(0)));
+        for (table, pairs) in DATA.into_iter().zip([&pairs[..middle], &pairs[middle..]]) {
+            let path = snapshot_path(handle, table);
+            let mut writer = tinykv_lsm::SstWriter::create(&env, &path, &self.options.lsm)?;
+            for (key, value) in pairs {
+                writer.add(key, value)?;
+            }
+            if writer.finish()?.is_none() && env.exists(&path)? {
+                env.remove_file(&path)?;
+            }
         }
         env.sync_dir(dir)?;
         Ok(())
@@ -111,7 +81,7 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         install: SnapshotInstall,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         let again = install.clone();
         let SnapshotInstall {
             group,
@@ -128,8 +98,8 @@ impl<S: StateMachine> Host<S> {
                 None => Ok(()),
             });
         if let Err(error) = result {
-            return match self.engine_trouble(&error) {
-                Some(trouble) => Err(trouble),
+            return match self.engine_failure(&error) {
+                Some(failure) => Err(failure),
                 None => {
                     let job = Job::Install(Box::new(again));
                     context.after(SPACE_WAIT, self.id, self.life, Work::Job(job));
@@ -167,7 +137,7 @@ impl<S: StateMachine> Host<S> {
         drop: &[KeyRange],
         handle: SnapshotHandle,
     ) -> Result<Ingest, EngineError> {
-        let env = self.env.shared();
+        let env = self.computer.env.shared();
         let meta = snapshot_path(handle, "meta");
         if env.exists(&meta)? {
             env.remove_file(&meta)?;
@@ -177,9 +147,10 @@ impl<S: StateMachine> Host<S> {
         writer.finish()?;
         env.sync_dir(Path::new(SNAPSHOTS))?;
         let mut files = vec![meta];
-        let data = snapshot_path(handle, "data");
-        if env.exists(&data)? {
-            files.push(data);
+        for data in DATA.map(|table| snapshot_path(handle, table)) {
+            if env.exists(&data)? {
+                files.push(data);
+            }
         }
         Ok(Ingest {
             drop: drop.iter().map(bounds).collect(),
@@ -193,7 +164,7 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         destroy: &Destroy,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         let mut batch = WriteBatch::new();
         batch.delete(S::state_key(destroy.group));
         batch.forget(OriginId(destroy.group.0));

@@ -6,23 +6,23 @@ use bytes::Bytes;
 use tinykv_engine::EngineError;
 use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
-use tinykv_node::transport::Resolver;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    Effect, Effects, EntryFetch, Event, Heartbeat, Outcome, PeerMessage, ReadError, StateMachine,
-    StoreId, ValueFetch, WaiterId, read_pairs,
+    Answer, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, ReadError, StateMachine,
+    ValueFetch, WaiterId, read_pairs,
 };
 
-use super::super::happening::Context;
-use super::super::letter::{Letter, Opened};
+use super::super::event::Context;
 use super::super::placement::GROUP;
 use super::{
-    Content, FETCH_DELAY, Host, Job, RUN_DELAY, Running, Trouble, UPKEEP_INTERVAL, Work,
+    Content, FETCH_DELAY, Host, HostError, Job, MAINTENANCE_INTERVAL, RUN_DELAY, Running, Work,
     with_reader,
 };
 
 /// How long a job of the pool waits for what the machine lacks.
 pub(super) const SPACE_WAIT: Duration = Duration::from_millis(200);
+/// One read of the log in so many finds the system short of memory.
+const READ_REFUSED_ONE_IN: u64 = 50;
 
 impl<S: StateMachine> Host<S> {
     /// Puts an event in the inbox; a run will take it.
@@ -30,40 +30,17 @@ impl<S: StateMachine> Host<S> {
         let Some(running) = &mut self.running else {
             return;
         };
+        if let Event::Read(request) = &event {
+            let state = running.regions.get(&request.group);
+            let configuration = state.map(|state| state.region.configuration());
+            let now = context.now();
+            let asked = context.invariants.asked(now, request.group, configuration);
+            running.reads.insert(request.waiter, (request.group, asked));
+        }
         running.inbox.push(event);
         if !running.run_scheduled {
             running.run_scheduled = true;
             context.after(RUN_DELAY, self.id, self.life, Work::Run);
-        }
-    }
-
-    /// Bytes of a peer arrive. While the log waits for space nothing comes in that makes it longer.
-    pub(in crate::sim) fn deliver(&mut self, context: &mut Context, letter: &Letter) {
-        let Some(running) = &self.running else {
-            return;
-        };
-        let log_keeps_up = !running.log_is_stuck;
-        let registered = self.destination(letter.from());
-        let opened = letter.open(&running.roster, self.life, registered.as_ref());
-        let (messages, restarted, introduced) = match opened {
-            Opened::Refused(why) => return context.report.probe(why),
-            Opened::Messages {
-                messages,
-                restarted,
-                introduced,
-            } => (messages, restarted, introduced),
-        };
-        if let (Some(destination), Some(resolver)) = (introduced, &self.resolver) {
-            context.report.probe("member_introduced_itself");
-            resolver.introduced(letter.from(), destination);
-        }
-        for message in messages {
-            if restarted {
-                self.post(context, Event::StoreDead(message.from.store));
-            }
-            if log_keeps_up || !message.carries_entries() {
-                self.post(context, Event::Message(message));
-            }
         }
     }
 
@@ -72,37 +49,19 @@ impl<S: StateMachine> Host<S> {
         &self,
         context: &mut Context,
         messages: &[PeerMessage],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         for message in messages {
             if self.destination(message.to.store).is_none() {
                 context.report.probe("message_to_an_unknown_member");
                 continue;
             }
             let sent = context.send_message(message);
-            sent.map_err(Trouble::Violation)?;
+            sent.map_err(HostError::Violation)?;
         }
         Ok(())
     }
 
-    /// A heartbeat of another store arrives.
-    pub(in crate::sim) fn hear(&mut self, context: &mut Context, from: StoreId, beat: Heartbeat) {
-        let now = self.local(context);
-        if let Some(running) = &mut self.running {
-            running.liveness.on_heartbeat(from, beat, now);
-            self.poll_liveness(context);
-        }
-    }
-
-    /// The connection to a process broke.
-    pub(in crate::sim) fn on_unreachable(&mut self, context: &mut Context, gone: StoreId) {
-        let now = self.local(context);
-        if let Some(running) = &mut self.running {
-            running.liveness.on_unreachable(gone, now);
-        }
-        self.post(context, Event::StoreUnreachable(gone));
-    }
-
-    fn poll_liveness(&mut self, context: &mut Context) {
+    pub(super) fn poll_liveness(&mut self, context: &mut Context) {
         let now = self.local(context);
         let Some(running) = &mut self.running else {
             return;
@@ -124,43 +83,34 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         work: Work,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         match work {
-            Work::Run => self.run(context),
+            Work::Run => self.run(context)?,
             Work::Tick => {
                 self.post(context, Event::Tick);
                 self.poll_liveness(context);
-                let tick = self.clock.true_time(self.config.tick);
+                let tick = self.computer.clock.true_time(self.config.tick);
                 context.after(tick, self.id, self.life, Work::Tick);
-                Ok(())
             }
-            Work::Upkeep => {
-                context.after(UPKEEP_INTERVAL, self.id, self.life, Work::Upkeep);
-                self.upkeep(context)
+            Work::Maintenance => {
+                context.after(MAINTENANCE_INTERVAL, self.id, self.life, Work::Maintenance);
+                self.maintenance(context)?;
             }
-            Work::Synced => self.on_synced(context),
-            Work::RetryLog => self.retry_log(context),
-            Work::Post(event) => {
-                self.post(context, *event);
-                Ok(())
-            }
-            Work::FetchEntries(request) => {
-                self.fetch_entries(context, request);
-                Ok(())
-            }
-            Work::FetchValues(fetch) => {
-                self.fetch_values(context, fetch);
-                Ok(())
-            }
-            Work::Job(job) => self.flush_for(context, job),
-            Work::JobFlushed(Job::Install(install)) => self.install(context, *install),
-            Work::JobFlushed(Job::Destroy(destroy)) => self.destroy(context, &destroy),
-            Work::Report | Work::Timer(_) => Ok(()),
+            Work::Synced => self.on_synced(context)?,
+            Work::RetryLog => self.retry_log(context)?,
+            Work::Post(event) => self.post(context, *event),
+            Work::FetchEntries(request) => self.fetch_entries(context, request),
+            Work::FetchValues(fetch) => self.fetch_values(context, fetch),
+            Work::Job(job) => self.flush_for(context, job)?,
+            Work::JobFlushed(Job::Install(install)) => self.install(context, *install)?,
+            Work::JobFlushed(Job::Destroy(destroy)) => self.destroy(context, &destroy)?,
+            Work::Report | Work::Timer(_) => {}
         }
+        Ok(())
     }
 
     /// The shard takes all there is.
-    fn run(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
         let now = self.local(context);
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -168,8 +118,8 @@ impl<S: StateMachine> Host<S> {
         running.run_scheduled = false;
         let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
         let lost = |event: &Event| matches!(event, Event::StoreLost(_));
-        let was_asleep = running.shard.asleep();
-        let (is_asked, has_lost) = match was_asleep {
+        let was_hibernating = running.shard.hibernating();
+        let (is_asked, has_lost) = match was_hibernating {
             0 => (false, false),
             _ => (
                 running.inbox.iter().any(asked),
@@ -181,19 +131,19 @@ impl<S: StateMachine> Host<S> {
             .iter()
             .filter_map(|it| late(it, now))
             .collect();
-        let effects = with_reader(&self.env, running.engine.lsm(), |reader| {
+        let effects = with_reader(&self.computer.env, running.engine.lsm(), |reader| {
             running.shard.run_once(&mut running.inbox, now, reader)
         });
         check_refused(&late, &effects.replies)?;
         if !late.is_empty() {
             context.report.probe("proposal_came_too_late");
         }
-        let asleep = running.shard.asleep();
-        if asleep > was_asleep {
+        let hibernating = running.shard.hibernating();
+        if hibernating > was_hibernating {
             context.report.probe("group_slept");
-        } else if asleep < was_asleep && has_lost {
+        } else if hibernating < was_hibernating && has_lost {
             context.report.probe("woken_by_a_lost_store");
-        } else if asleep < was_asleep && is_asked {
+        } else if hibernating < was_hibernating && is_asked {
             context.report.probe("woken_by_a_request");
         }
         assert!(
@@ -208,7 +158,7 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         effects: Effects<S::Reply>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         let applied = self.applied_as_leader(&effects.observed);
         effects.carry_out(|effect| self.carry_out_one(context, effect))?;
         self.check_acknowledged(context, &applied)?;
@@ -219,13 +169,13 @@ impl<S: StateMachine> Host<S> {
         &mut self,
         context: &mut Context,
         effect: Effect<S::Reply>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
         match effect {
             Effect::VoidLease(group) => {
-                running.leases.remove(&group);
+                running.directory.void_lease(group);
                 context.invariants.on_lease_void(self.id, group);
             }
             // There is one shard.
@@ -239,7 +189,16 @@ impl<S: StateMachine> Host<S> {
                 self.check_damaged(context, group, peer, &error)?;
             }
             Effect::Publish(change) => self.on_region_change(context, &change)?,
-            Effect::Reply(waiter, outcome) => running.outcomes.push((waiter, outcome)),
+            Effect::Reply(waiter, outcome) => {
+                let read = running.reads.remove(&waiter);
+                if let (Some((group, asked)), Outcome::Ok(Answer::Read(grant))) = (read, &outcome) {
+                    context.report.probe("read_index");
+                    self.check_read(context, group, grant, &asked)?;
+                }
+                if let Some(running) = &mut self.running {
+                    running.outcomes.push((waiter, outcome));
+                }
+            }
             Effect::GrantLease(lease) => self.on_lease(context, lease)?,
             Effect::Observe(observed) => {
                 let (id, group, entry) = (self.id, observed.group, observed.entry);
@@ -248,7 +207,7 @@ impl<S: StateMachine> Host<S> {
                     observed.events
                 ));
                 let seen = context.invariants.on_applied(id, &observed);
-                seen.map_err(Trouble::Violation)?;
+                seen.map_err(HostError::Violation)?;
             }
             Effect::Persist(write) => running.wal_queue.push(write),
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
@@ -259,7 +218,7 @@ impl<S: StateMachine> Host<S> {
             Effect::SendSnapshot(send) => self.send_snapshot(context, *send)?,
             Effect::Install(install) => self.job(context, Job::Install(Box::new(install))),
             Effect::Destroy(destroy) => {
-                context.invariants.on_buried(destroy.group, destroy.peer);
+                context.invariants.on_destroyed(destroy.group, destroy.peer);
                 self.job(context, Job::Destroy(Box::new(destroy)));
             }
             Effect::Flush => running.flush_wanted = true,
@@ -268,7 +227,7 @@ impl<S: StateMachine> Host<S> {
                 self.post(context, Event::Local(message));
             }
             Effect::Watch(stores) => {
-                let now = self.clock.local(context.now());
+                let now = self.computer.clock.local(context.now());
                 running.liveness.need(0, stores, now);
             }
         }
@@ -282,17 +241,17 @@ impl<S: StateMachine> Host<S> {
         group: GroupId,
         peer: PeerId,
         error: &ReadError,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         // A machine that has stopped reads nothing any more, and nobody hears what it concludes.
-        if self.env.is_stopped() {
-            return Err(Trouble::Crashed);
+        if self.computer.env.is_stopped() {
+            return Err(HostError::Crashed);
         }
         // Nothing is known of it, and the log may have lost it.
-        let is_kept = context.invariants.is_kept(self.id, group, peer);
+        let is_kept = context.invariants.durable.is_kept(self.id, group, peer);
         let called = self.config.log_was_damaged && !is_kept;
-        let known = called || context.invariants.is_damaged(group, peer);
-        if self.hurt.is_none() && !known {
-            return Err(Trouble::Violation(format!(
+        let known = called || context.invariants.durable.is_damaged(group, peer);
+        if self.computer.hurt.is_none() && !known {
+            return Err(HostError::Violation(format!(
                 "D6: store {}: peer {peer} of group {group} calls itself damaged: {error}",
                 self.id
             )));
@@ -305,17 +264,19 @@ impl<S: StateMachine> Host<S> {
             "store {} group {group} peer {peer} damaged: {error}",
             self.id
         ));
-        context.invariants.on_damaged(group, peer);
+        context.invariants.durable.on_damaged(group, peer);
         Ok(())
     }
 
     /// The pool does it when it gets to it.
     fn job(&mut self, context: &mut Context, job: Job) {
-        if self.fails_in_jobs && context.random.chance(2) {
+        if self.computer.fails_in_jobs && context.random.chance(2) {
             // Whatever is under way then: its promise is durable, or about to be.
             context.report.fault("crash_in_job");
             let ios = context.random.between(1, 20);
-            self.env.crash_at(self.env.io_count() + ios);
+            self.computer
+                .env
+                .crash_at(self.computer.env.io_count() + ios);
         }
         let wait = match context.random.chance(4) {
             true => Duration::from_micros(context.random.between(1_000, 200_000)),
@@ -325,7 +286,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// The tree stays a prefix of what was applied: everything is flushed before a range changes.
-    fn flush_for(&mut self, context: &mut Context, job: Job) -> Result<(), Trouble> {
+    fn flush_for(&mut self, context: &mut Context, job: Job) -> Result<(), HostError> {
         if !self.engine(|running| Ok(running.engine.lsm().flush()?))? {
             context.after(SPACE_WAIT, self.id, self.life, Work::Job(job));
             return Ok(());
@@ -342,15 +303,21 @@ impl<S: StateMachine> Host<S> {
         context.report.probe("entries_fetched_from_the_log");
         let fetch = request.fetch;
         let log = running.engine.log_reader();
-        let entries = match log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max) {
+        let read = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
+        let lacks = |error: &tinykv_wal::ReadError| match error {
+            tinykv_wal::ReadError::Io(error) => is_shortage(error),
+            _ => false,
+        };
+        // Reads of the log are rare, and so are refusals: they would hardly ever meet.
+        if context.random.chance(READ_REFUSED_ONE_IN) || read.as_ref().is_err_and(lacks) {
+            context.report.probe("log_read_again");
+            let again = Work::FetchEntries(request);
+            context.after(SPACE_WAIT, self.id, self.life, again);
+            return;
+        }
+        let entries = match read {
             // Cut meanwhile: the asker sends a snapshot instead.
             Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
-            Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => {
-                context.report.probe("log_read_again");
-                let again = Work::FetchEntries(request);
-                context.after(SPACE_WAIT, self.id, self.life, again);
-                return;
-            }
             other => other.map_err(|error| ReadError(error.to_string())),
         };
         let event = Event::EntriesFetched { request, entries };
@@ -386,14 +353,14 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn engine(
         &mut self,
         work: impl FnOnce(&mut Running<S>) -> Result<(), EngineError>,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, HostError> {
         let done = match &mut self.running {
             Some(running) => work(running),
             None => Ok(()),
         };
         match done {
             Ok(()) => Ok(true),
-            Err(error) => self.engine_trouble(&error).map_or(Ok(false), Err),
+            Err(error) => self.engine_failure(&error).map_or(Ok(false), Err),
         }
     }
 
@@ -423,7 +390,10 @@ fn late(event: &Event, now: Duration) -> Option<WaiterId> {
 }
 
 /// K4: what came too late is refused at once.
-fn check_refused<R>(late: &[WaiterId], replies: &[(WaiterId, Outcome<R>)]) -> Result<(), Trouble> {
+fn check_refused<R>(
+    late: &[WaiterId],
+    replies: &[(WaiterId, Outcome<R>)],
+) -> Result<(), HostError> {
     let is_refused = |waiter: &WaiterId| {
         let reply = |(to, outcome): &(WaiterId, Outcome<R>)| {
             to == waiter && matches!(outcome, Outcome::DefinitelyNot(_))
@@ -431,7 +401,7 @@ fn check_refused<R>(late: &[WaiterId], replies: &[(WaiterId, Outcome<R>)]) -> Re
         replies.iter().any(reply)
     };
     match late.iter().find(|waiter| !is_refused(waiter)) {
-        Some(waiter) => Err(Trouble::Violation(format!(
+        Some(waiter) => Err(HostError::Violation(format!(
             "K4: {waiter:?} is not refused, though its deadline had passed"
         ))),
         None => Ok(()),

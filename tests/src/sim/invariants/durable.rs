@@ -17,7 +17,7 @@ use tinykv_wal::{Batch, Record, RecoveredGroup};
 
 /// All logs, as their syncs made them.
 #[derive(Debug, Default)]
-pub(super) struct Durable {
+pub(in crate::sim) struct Durable {
     kept: BTreeMap<(StoreId, GroupId), Kept>,
     /// R6: where nothing of a group is needed any more, because another has absorbed it there. A leader
     /// elsewhere that lags acknowledges after that.
@@ -57,7 +57,7 @@ pub(in crate::sim) struct Found<'a> {
 
 impl Durable {
     /// These records are being written: a sync may cover them, or a crash cut them off.
-    pub(super) fn on_written(&mut self, store: StoreId, batch: &Batch) {
+    pub(in crate::sim) fn on_written(&mut self, store: StoreId, batch: &Batch) {
         for record in &batch.records {
             let last = match record {
                 Record::Birth { truncated, .. } => Some(*truncated),
@@ -74,7 +74,7 @@ impl Durable {
     }
 
     /// A sync has covered these records; `last` tells the last entry of a group's log.
-    pub(super) fn on_durable(
+    pub(in crate::sim) fn on_durable(
         &mut self,
         store: StoreId,
         batch: &Batch,
@@ -179,7 +179,7 @@ impl Durable {
     }
 
     /// The tree has made this much durable.
-    pub(super) fn on_flushed(&mut self, store: StoreId, group: GroupId, flushed: LogIndex) {
+    pub(in crate::sim) fn on_flushed(&mut self, store: StoreId, group: GroupId, flushed: LogIndex) {
         if let Some(kept) = self.kept.get_mut(&(store, group)) {
             kept.flushed = kept.flushed.max(flushed);
         }
@@ -317,7 +317,7 @@ impl Durable {
     /// D3, R5: a restart finds all that was durable, unless the disk broke its word. Where that
     /// took the only record of a peer, nobody there knows of it any more, and it is damaged like
     /// the others (D6).
-    pub(super) fn on_recovered(
+    pub(in crate::sim) fn on_recovered(
         &mut self,
         store: StoreId,
         found: &Found<'_>,
@@ -383,18 +383,18 @@ impl Durable {
     }
 
     /// A peer knows that acknowledged data of it may be lost.
-    pub(super) fn on_damaged(&mut self, group: GroupId, peer: PeerId) {
+    pub(in crate::sim) fn on_damaged(&mut self, group: GroupId, peer: PeerId) {
         self.damaged.insert((group, peer));
     }
 
-    /// Of an elder peer something may be kept although a restart found it dead: that its tombstone is
+    /// Of an older peer something may be kept although a restart found it dead: that its tombstone is
     /// durable was not noted before.
-    pub(super) fn is_kept(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
+    pub(in crate::sim) fn is_kept(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
         let kept = self.kept.get(&(store, group));
         kept.is_some_and(|kept| kept.peer == peer)
     }
 
-    pub(super) fn is_damaged(&self, group: GroupId, peer: PeerId) -> bool {
+    pub(in crate::sim) fn is_damaged(&self, group: GroupId, peer: PeerId) -> bool {
         self.damaged.contains(&(group, peer))
     }
 }

@@ -5,17 +5,11 @@ mod placement;
 mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
-use tinykv_placement::state::State;
-use tinykv_placement::timestamps::Timestamp;
-use tinykv_proto::pdpb;
 use tinykv_raft::{Configuration, EntryId, GroupId, LogIndex, PeerId, Term};
-use tinykv_replica::{LeaseCell, Observed, PeerMessage, ReadGrant, Region, StoreId};
-use tinykv_wal::Batch;
+use tinykv_replica::{Observed, PeerMessage, ReadGrant, Region, StoreId};
 
-use super::host::Clock;
 use super::placement::GROUP;
 use durable::Durable;
 pub(super) use durable::Found;
@@ -38,16 +32,19 @@ pub(super) struct Invariants {
     /// M2: epochs seen per store.
     epochs: BTreeMap<(StoreId, GroupId, PeerId), (u64, u64)>,
     /// M7: peers whose tombstone is durable.
-    buried: BTreeSet<(GroupId, PeerId)>,
+    destroyed: BTreeSet<(GroupId, PeerId)>,
     /// M1: what a region is at an epoch, wherever it is seen.
     described: BTreeMap<(GroupId, u64, u64), Region>,
     /// Which region a region was cut off from.
     parents: BTreeMap<GroupId, GroupId>,
     /// R3: the last entry that anybody has applied.
     committed: BTreeMap<GroupId, EntryId>,
-    durable: Durable,
-    placement: Placement,
-    rounds: Rounds,
+    /// What the disks hold.
+    pub(super) durable: Durable,
+    /// What placement says.
+    pub(super) placement: Placement,
+    /// What a leader may rest on its voters.
+    pub(super) rounds: Rounds,
 }
 
 /// How far a peer had come when it was last looked.
@@ -90,7 +87,7 @@ impl Invariants {
         term: Term,
         peer: PeerId,
     ) -> Result<(), String> {
-        if self.buried.contains(&(group, peer)) {
+        if self.destroyed.contains(&(group, peer)) {
             return Err(format!("M7: dead peer {peer} leads group {group}"));
         }
         match self.leaders.insert((group, term), peer) {
@@ -128,7 +125,7 @@ impl Invariants {
         peer: PeerId,
         now: Progress,
     ) -> Result<Option<Progress>, String> {
-        if self.buried.contains(&(group, peer)) {
+        if self.destroyed.contains(&(group, peer)) {
             return Err(format!(
                 "M7: dead peer {peer} of group {group} is there again on store {store}"
             ));
@@ -217,8 +214,8 @@ impl Invariants {
     }
 
     /// A peer's tombstone is durable.
-    pub(super) fn on_buried(&mut self, group: GroupId, peer: PeerId) {
-        self.buried.insert((group, peer));
+    pub(super) fn on_destroyed(&mut self, group: GroupId, peer: PeerId) {
+        self.destroyed.insert((group, peer));
     }
 
     /// M2: the epoch of a peer's region only grows. M1, M4: a region is the same at an epoch
@@ -229,7 +226,7 @@ impl Invariants {
         peer: PeerId,
         region: &Region,
     ) -> Result<(), String> {
-        if self.buried.contains(&(region.id, peer)) {
+        if self.destroyed.contains(&(region.id, peer)) {
             return Err(format!(
                 "M7: dead peer {peer} of group {} is in service again on store {store}",
                 region.id
@@ -304,22 +301,6 @@ impl Invariants {
         self.durable.on_send(message)
     }
 
-    /// A machine has this clock, as long as there is that machine.
-    pub(super) fn on_clock(&mut self, store: StoreId, clock: Clock) {
-        self.rounds.on_clock(store, clock);
-    }
-
-    /// C2, M4: see [`Rounds::on_lease`].
-    pub(super) fn on_lease_cell(
-        &mut self,
-        store: StoreId,
-        lease: &LeaseCell,
-        configuration: Option<&Configuration>,
-        applied: LogIndex,
-    ) -> Result<(), String> {
-        self.rounds.on_lease(store, lease, configuration, applied)
-    }
-
     /// Somebody asks to read from a group.
     pub(super) fn asked(
         &self,
@@ -375,26 +356,6 @@ impl Invariants {
         }
     }
 
-    /// D5: see [`Durable::on_written`].
-    pub(super) fn on_written(&mut self, store: StoreId, batch: &Batch) {
-        self.durable.on_written(store, batch);
-    }
-
-    /// R2, R5: see [`Durable::on_durable`].
-    pub(super) fn on_durable(
-        &mut self,
-        store: StoreId,
-        batch: &Batch,
-        last: impl Fn(GroupId) -> Option<EntryId>,
-    ) -> Result<(), String> {
-        self.durable.on_durable(store, batch, last)
-    }
-
-    /// L1: see [`Durable::on_recovered`].
-    pub(super) fn on_flushed(&mut self, store: StoreId, group: GroupId, flushed: LogIndex) {
-        self.durable.on_flushed(store, group, flushed);
-    }
-
     /// R6: see [`Durable::check_acknowledged`]. What a leader had committed when it applied a membership
     /// was counted before that, and may have waited to be applied: whose word it rests on is not
     /// known here.
@@ -411,95 +372,9 @@ impl Invariants {
         self.durable.check_acknowledged(entry, regions)
     }
 
-    /// D3, L1, R5: see [`Durable::on_recovered`].
-    pub(super) fn on_recovered(
-        &mut self,
-        store: StoreId,
-        found: &Found<'_>,
-        applied: impl Fn(GroupId) -> LogIndex,
-    ) -> Result<(), String> {
-        self.durable.on_recovered(store, found, applied)
-    }
-
-    /// D6: see [`Durable::on_send`].
-    pub(super) fn on_damaged(&mut self, group: GroupId, peer: PeerId) {
-        self.durable.on_damaged(group, peer);
-    }
-
-    /// Whether a store's log holds anything of a peer.
-    pub(super) fn is_kept(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
-        self.durable.is_kept(store, group, peer)
-    }
-
-    /// Whether a peer is known to be damaged.
-    pub(super) fn is_damaged(&self, group: GroupId, peer: PeerId) -> bool {
-        self.durable.is_damaged(group, peer)
-    }
-
     /// Somebody asks for a split; the ids are of the child to be.
     pub(super) fn on_child(&mut self, parent: GroupId, child: GroupId) {
         self.parents.insert(child, parent);
-    }
-
-    /// M9: see [`Placement::on_ids`].
-    pub(super) fn on_ids(&mut self, ids: Range<u64>) -> Result<(), String> {
-        self.placement.on_ids(ids)
-    }
-
-    /// M9: see [`Placement::on_drawn`].
-    pub(super) fn on_drawn(
-        &mut self,
-        term: Term,
-        last: Timestamp,
-        count: u32,
-    ) -> Result<bool, String> {
-        self.placement.on_drawn(term, last, count)
-    }
-
-    /// C3: see [`Placement::on_pace`].
-    pub(super) fn on_pace(
-        &mut self,
-        term: Term,
-        last: Timestamp,
-        now: Option<Duration>,
-    ) -> Result<(), String> {
-        self.placement.on_pace(term, last, now)
-    }
-
-    /// M9: see [`Placement::on_received`].
-    pub(super) fn on_received(
-        &mut self,
-        asked: u64,
-        now: Duration,
-        last: Timestamp,
-        count: u32,
-    ) -> Result<(), String> {
-        let now = now.as_nanos() as u64;
-        self.placement.on_received(asked, now, last, count)
-    }
-
-    /// A leadership of placement begins; whether there was one before.
-    pub(super) fn on_placement_leader(&mut self) -> bool {
-        self.placement.on_leadership()
-    }
-
-    /// M8: see [`Placement::on_shown`].
-    pub(super) fn on_shown(&mut self, region: &Region) -> Result<(), String> {
-        self.placement.on_shown(region)
-    }
-
-    /// M10: see [`Placement::on_order`].
-    pub(super) fn on_order(
-        &self,
-        state: &State,
-        order: &pdpb::RegionHeartbeatResponse,
-    ) -> Result<(), String> {
-        self.placement.on_order(state, order)
-    }
-
-    /// M1, M8: see [`Placement::on_routes`].
-    pub(super) fn on_routes(&mut self, state: &State, member: StoreId) -> Result<(), String> {
-        self.placement.on_routes(state, member)
     }
 
     /// Which region a region was cut off from.

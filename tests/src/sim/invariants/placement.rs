@@ -13,7 +13,7 @@ use tinykv_replica::{PeerRole, Region, RegionEpoch, StoreId};
 
 /// All that was ever handed out and shown.
 #[derive(Debug, Default)]
-pub(super) struct Placement {
+pub(in crate::sim) struct Placement {
     /// Above all ids handed out.
     next_id: u64,
     drawn: Option<(Term, Timestamp)>,
@@ -30,8 +30,8 @@ pub(super) struct Placement {
 
 impl Placement {
     /// M9: ids rise in the order in which they are handed out, so none is handed out twice, and a
-    /// younger peer has a higher id than an elder one (which M7 rests on).
-    pub(super) fn on_ids(&mut self, ids: Range<u64>) -> Result<(), String> {
+    /// younger peer has a higher id than an older one (which M7 rests on).
+    pub(in crate::sim) fn on_ids(&mut self, ids: Range<u64>) -> Result<(), String> {
         if ids.start < self.next_id {
             return Err(format!(
                 "M9: ids {ids:?} are handed out after others below {}",
@@ -44,7 +44,7 @@ impl Placement {
 
     /// M9: timestamps rise over all leaderships. Says whether the leadership is another one than
     /// that of the last timestamps.
-    pub(super) fn on_drawn(
+    pub(in crate::sim) fn on_drawn(
         &mut self,
         term: Term,
         last: Timestamp,
@@ -64,7 +64,7 @@ impl Placement {
 
     /// C3: while a member leads, its timestamps go at most a twentieth faster than its monotonic clock,
     /// `now`, whatever the wall clock shows. There is no `now` while it does not know the time.
-    pub(super) fn on_pace(
+    pub(in crate::sim) fn on_pace(
         &mut self,
         term: Term,
         last: Timestamp,
@@ -87,7 +87,7 @@ impl Placement {
 
     /// M9: whoever asks after somebody else was answered gets larger timestamps. Times are those
     /// of the history.
-    pub(super) fn on_received(
+    pub(in crate::sim) fn on_received(
         &mut self,
         asked: u64,
         now: u64,
@@ -108,13 +108,13 @@ impl Placement {
     }
 
     /// Says whether there was a leadership before.
-    pub(super) fn on_leadership(&mut self) -> bool {
+    pub(in crate::sim) fn on_leadership(&mut self) -> bool {
         self.leaderships += 1;
         self.leaderships > 1
     }
 
     /// M8: what is shown of a region never gets older.
-    pub(super) fn on_shown(&mut self, region: &Region) -> Result<(), String> {
+    pub(in crate::sim) fn on_shown(&mut self, region: &Region) -> Result<(), String> {
         let shown = self.shown.entry(region.id).or_insert(region.epoch);
         if region.epoch.is_behind(*shown) {
             return Err(format!(
@@ -132,7 +132,11 @@ impl Placement {
     }
 
     /// M1: no two routes of a member overlap. M8: none of them gets older.
-    pub(super) fn on_routes(&mut self, state: &State, member: StoreId) -> Result<(), String> {
+    pub(in crate::sim) fn on_routes(
+        &mut self,
+        state: &State,
+        member: StoreId,
+    ) -> Result<(), String> {
         let routes: Vec<&Region> = state.routes().from(b"").collect();
         if let Some(pair) = routes.windows(2).find(|pair| pair[0].overlaps(pair[1])) {
             return Err(format!(
@@ -152,7 +156,7 @@ impl Placement {
     }
 
     /// M10: nobody is ordered away whom the region needs.
-    pub(super) fn on_order(
+    pub(in crate::sim) fn on_order(
         &self,
         state: &State,
         order: &pdpb::RegionHeartbeatResponse,

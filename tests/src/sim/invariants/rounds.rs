@@ -26,7 +26,7 @@ const KIND_SPLIT: u8 = 2;
 
 /// All rounds of all leaders.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(in crate::sim) struct Rounds {
     clocks: BTreeMap<StoreId, Clock>,
     reigns: BTreeMap<GroupId, BTreeMap<Term, Reign>>,
     /// What lifts promises, by who campaigns with it for which term.
@@ -52,12 +52,12 @@ struct Reign {
 struct Round {
     seq: Seq,
     sent_at: Duration,
-    promise: Duration,
+    vote_hold: Duration,
 }
 
 impl Rounds {
     /// A machine has this clock.
-    pub(super) fn on_clock(&mut self, store: StoreId, clock: Clock) {
+    pub(in crate::sim) fn on_clock(&mut self, store: StoreId, clock: Clock) {
         self.clocks.insert(store, clock);
     }
 
@@ -115,7 +115,7 @@ impl Rounds {
             reign.rounds.push(Round {
                 seq: append.round.seq,
                 sent_at: now,
-                promise: append.round.promise,
+                vote_hold: append.round.vote_hold,
             });
         }
         let known = reign.split.map_or(LogIndex(0), |(index, _)| index);
@@ -146,7 +146,7 @@ impl Rounds {
             let (Some(round), Some(clock)) = (reign.round(seq), self.clocks.get(&store)) else {
                 continue;
             };
-            let until = clock.true_instant(clock.local(round.sent_at) + round.promise);
+            let until = clock.true_instant(clock.local(round.sent_at) + round.vote_hold);
             if !is_lifted && reign.leader != candidate && now + ROUNDING < until {
                 return Err(format!(
                     "C2: peer {voter} of group {group} votes for {candidate} in term {campaign} \
@@ -159,7 +159,7 @@ impl Rounds {
 
     /// C2: a lease counts from when a round was sent that a majority of voters echoed. M4: it is
     /// not renewed while the region splits. `applied` is how far the leader has applied.
-    pub(super) fn on_lease(
+    pub(in crate::sim) fn on_lease(
         &mut self,
         store: StoreId,
         lease: &LeaseCell,
@@ -178,7 +178,7 @@ impl Rounds {
         };
         let confirmed = configuration.and_then(|it| reign.confirmed(it));
         let until = confirmed.and_then(|seq| reign.round(seq)).map(|it| {
-            clock.local(it.sent_at) + it.promise * (100 - DRIFT_PERCENT) / (100 + DRIFT_PERCENT)
+            clock.local(it.sent_at) + it.vote_hold * (100 - DRIFT_PERCENT) / (100 + DRIFT_PERCENT)
         });
         let until = until.unwrap_or_default();
         if lease.valid_until > until + ROUNDING {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tinykv_node::identity::Role;
 use tinykv_placement::core::Service;
 use tinykv_proto::pdpb::pd_server::Pd;
 use tinykv_proto::placement::members_server::Members;
@@ -13,7 +14,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Status};
 
-use super::super::happening::Asker;
+use super::super::envelope::{identity, starts};
+use super::super::event::Asker;
 use super::member::{Said, tell};
 use super::{Question, Reply};
 
@@ -76,16 +78,19 @@ impl Streams {
 
 /// Who asks, as the asker's connection says it.
 fn header(from: Asker, cluster_id: u64) -> Option<pdpb::RequestHeader> {
-    // Stores registered once, when the cluster was founded.
-    let (sender_id, sender_incarnation, sender_start) = match from {
-        Asker::Store { id, .. } => (id.0, id.0, 1),
-        _ => (0, 0, 0),
+    let (sender, process) = match from {
+        Asker::Store { id, life } => {
+            let process = starts(id, life).last().process;
+            (Some(identity(id, Role::Store, life)), process)
+        }
+        _ => (None, 0),
     };
     Some(pdpb::RequestHeader {
         cluster_id,
-        sender_id,
-        sender_incarnation,
-        sender_start,
+        sender_id: sender.map_or(0, |sender| sender.member_id),
+        sender_incarnation: sender.map_or(0, |sender| sender.incarnation),
+        sender_start: sender.map_or(0, |sender| sender.start_number),
+        sender_process: process,
         ..pdpb::RequestHeader::default()
     })
 }
@@ -101,7 +106,7 @@ pub(super) async fn answer(
     let header = header(from, cluster_id);
     let answered = match &from {
         Asker::Store { .. } | Asker::Client(_) => ask(service, from, header, question).await,
-        _ => steer(service, question).await,
+        _ => answer_admin(service, question).await,
     };
     match answered {
         Ok(reply) => reply,
@@ -112,6 +117,13 @@ pub(super) async fn answer(
     }
 }
 
+/// The answer to a message by the method of the service that takes it.
+macro_rules! call {
+    ($service:ident.$method:ident($request:expr)) => {
+        $service.$method(Request::new($request)).await?.into_inner()
+    };
+}
+
 /// Calls of stores and clients.
 async fn ask(
     service: &Service,
@@ -119,101 +131,59 @@ async fn ask(
     header: Option<pdpb::RequestHeader>,
     question: Question,
 ) -> Result<Reply, Status> {
+    /// The same, said by whom.
+    macro_rules! said {
+        ($request:expr) => {{
+            let mut request = $request;
+            request.header = header;
+            request
+        }};
+    }
     Ok(match question {
+        Question::PutStore(it) => Reply::StorePut(call!(service.put_store(said!(it)))),
         Question::StoreHeartbeat(it) => {
-            let it = pdpb::StoreHeartbeatRequest { header, ..it };
-            let response = service
-                .store_heartbeat(Request::new(it))
-                .await?
-                .into_inner();
-            accepted(response.header.as_ref())?;
-            Reply::StoreHeartbeat(response)
+            Reply::StoreHeartbeat(call!(service.store_heartbeat(said!(it))))
         }
-        Question::SplitIds(it) => {
-            let it = pdpb::AskBatchSplitRequest { header, ..it };
-            let response = service
-                .ask_batch_split(Request::new(it))
-                .await?
-                .into_inner();
-            accepted(response.header.as_ref())?;
-            Reply::SplitIds(response)
-        }
-        Question::FreshId(it) => {
-            let it = pdpb::AllocIdRequest { header, ..it };
-            Reply::FreshId(service.alloc_id(Request::new(it)).await?.into_inner())
-        }
+        Question::LockWaits(it) => Reply::Deadlocks(call!(service.report_lock_waits(said!(it)))),
+        Question::SplitIds(it) => Reply::SplitIds(call!(service.ask_batch_split(said!(it)))),
+        Question::FreshId(it) => Reply::FreshId(call!(service.alloc_id(said!(it)))),
         Question::Split(it) => {
-            let it = pdpb::ReportBatchSplitRequest { header, ..it };
-            service.report_batch_split(Request::new(it)).await?;
+            call!(service.report_batch_split(said!(it)));
             Reply::Done
         }
         Question::Locate(it) => {
-            let mut request = Request::new(pdpb::GetRegionRequest { header, ..it });
+            let mut request = Request::new(said!(it));
             if let Asker::Client(_) = from {
                 let raw = ASKER_RAW.parse().expect("it is ASCII");
                 request.metadata_mut().insert(ASKER_METADATA, raw);
             }
             Reply::Region(service.get_region(request).await?.into_inner())
         }
-        Question::Region(it) => {
-            let it = pdpb::GetRegionByIdRequest { header, ..it };
-            Reply::Region(
-                service
-                    .get_region_by_id(Request::new(it))
-                    .await?
-                    .into_inner(),
-            )
+        Question::Region(it) => Reply::Region(call!(service.get_region_by_id(said!(it)))),
+        Question::Timestamps(it) => Reply::Timestamps(service.timestamps(&said!(it)).await?),
+        Question::Members(it) => {
+            let response = Pd::get_members(service, Request::new(it)).await?;
+            Reply::Members(response.into_inner())
         }
-        Question::Timestamps(it) => {
-            let it = pdpb::TsoRequest { header, ..it };
-            Reply::Timestamps(service.timestamps(&it).await?)
-        }
-        Question::Members(it) => members(service, it).await?,
         other => unreachable!("no store or client asks {other:?}"),
     })
 }
 
 /// Calls of operators and of other members.
-async fn steer(service: &Service, question: Question) -> Result<Reply, Status> {
-    Ok(match question {
-        Question::Command(command) => Reply::Command(service.execute(&command).await?),
-        Question::Operate(it) => {
-            service.add_operator(Request::new(it)).await?;
-            Reply::Done
-        }
-        Question::Drain(it) => {
-            service.drain(Request::new(it)).await?;
-            Reply::Done
-        }
-        Question::EvictLeaders(it) => {
-            service.evict_leaders(Request::new(it)).await?;
-            Reply::Done
-        }
-        Question::Scatter(it) => {
-            service.scatter(Request::new(it)).await?;
-            Reply::Done
-        }
+async fn answer_admin(service: &Service, question: Question) -> Result<Reply, Status> {
+    match question {
+        Question::Command(command) => return Ok(Reply::Command(service.execute(&command).await?)),
         Question::ChangeMembers(it) => {
-            Reply::MembersChanged(service.change_members(Request::new(it)).await?.into_inner())
+            return Ok(Reply::MembersChanged(call!(service.change_members(it))));
         }
-        Question::Join(it) => Reply::Joined(service.join(Request::new(it)).await?.into_inner()),
-        Question::Register(it) => {
-            Reply::Registered(service.register(Request::new(it)).await?.into_inner())
-        }
-        Question::Greet(it) => Reply::Greeted(service.greet(Request::new(it)).await?.into_inner()),
+        Question::Join(it) => return Ok(Reply::Joined(call!(service.join(it)))),
+        Question::Register(it) => return Ok(Reply::Registered(call!(service.register(it)))),
+        Question::Greet(it) => return Ok(Reply::Greeted(call!(service.greet(it)))),
+        Question::Operate(it) => drop(call!(service.add_operator(it))),
+        Question::Drain(it) => drop(call!(service.drain(it))),
+        Question::EvictLeaders(it) => drop(call!(service.evict_leaders(it))),
+        Question::Scatter(it) => drop(call!(service.scatter(it))),
         other => unreachable!("no operator or member asks {other:?}"),
-    })
-}
-
-async fn members(service: &Service, request: pdpb::GetMembersRequest) -> Result<Reply, Status> {
-    let response = Pd::get_members(service, Request::new(request)).await?;
-    Ok(Reply::Members(response.into_inner()))
-}
-
-/// A store takes a refusal for one, whatever else the answer says.
-fn accepted(header: Option<&pdpb::ResponseHeader>) -> Result<(), Status> {
-    match header.and_then(|header| header.error.as_ref()) {
-        None => Ok(()),
-        Some(error) => Err(Status::failed_precondition(error.message.clone())),
     }
+    Ok(Reply::Done)
 }

@@ -4,7 +4,7 @@ use tinykv_placement::convert::region_from_proto;
 use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::{pdpb, placement};
 
-use super::super::happening::Context;
+use super::super::event::Context;
 use super::Reply;
 use super::member::Member;
 
@@ -20,7 +20,7 @@ impl Member {
             life.led = term;
             life.ended = 0;
             context.trace(format_args!("member {id} leads placement in {term:?}"));
-            if context.invariants.on_placement_leader() {
+            if context.invariants.placement.on_leadership() {
                 context.report.probe("placement_failover");
             }
         }
@@ -50,7 +50,7 @@ impl Member {
             }
         }
         let state = self.state.read();
-        context.invariants.on_routes(&state, self.host.id)
+        context.invariants.placement.on_routes(&state, self.host.id)
     }
 
     /// An answer that is about to leave.
@@ -63,13 +63,19 @@ impl Member {
                     ids.flat_map(|it| it.new_peer_ids.iter().copied().chain([it.new_region_id]));
                 let (first, last) = (ids.clone().min(), ids.max());
                 match first.zip(last) {
-                    Some((first, last)) => context.invariants.on_ids(first..last + 1),
+                    Some((first, last)) => context.invariants.placement.on_ids(first..last + 1),
                     None => Ok(()),
                 }
             }
-            Reply::FreshId(response) => context.invariants.on_ids(response.id..response.id + 1),
+            Reply::FreshId(response) => context
+                .invariants
+                .placement
+                .on_ids(response.id..response.id + 1),
             Reply::Region(response) => match &response.region {
-                Some(region) => context.invariants.on_shown(&region_from_proto(region)?),
+                Some(region) => context
+                    .invariants
+                    .placement
+                    .on_shown(&region_from_proto(region)?),
                 None => Ok(()),
             },
             Reply::MembersChanged(response) => {
@@ -97,7 +103,10 @@ impl Member {
             return Ok(());
         }
         context.trace(format_args!("{order:?}"));
-        context.invariants.on_order(&self.state.read(), order)
+        context
+            .invariants
+            .placement
+            .on_order(&self.state.read(), order)
     }
 
     pub(super) fn check_timestamps(
@@ -116,8 +125,12 @@ impl Member {
             .led
             .ok_or("M9: a member that never led serves timestamps")?;
         let now = knows_time.then(|| self.host.local(context));
-        context.invariants.on_pace(term, last, now)?;
-        if context.invariants.on_drawn(term, last, response.count)? {
+        context.invariants.placement.on_pace(term, last, now)?;
+        if context
+            .invariants
+            .placement
+            .on_drawn(term, last, response.count)?
+        {
             context.report.probe("timestamp_after_failover");
         }
         Ok(())

@@ -1,37 +1,34 @@
 //! One member: its process begins and ends, and the production core of it runs on a [`Host`].
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tinykv_env::{CrashMode, SimEnv};
 use tinykv_node::failure::Failure;
 use tinykv_node::identity::Role;
+use tinykv_node::leader_priority::Shortage;
 use tinykv_node::process::Stop;
-use tinykv_node::willingness::Shortage;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
     Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
 };
 use tinykv_placement::machine::{Machine, SharedState};
-use tinykv_placement::state::Reply as Applied;
 use tinykv_proto::pdpb;
 use tinykv_proto::placement::JoinResponse;
 use tinykv_raft::Term;
-use tinykv_replica::{AdminAction, Event, Outcome, Region, StoreId, WaiterId};
-use tokio::sync::{mpsc, oneshot};
+use tinykv_replica::{AdminAction, Event, Region, StoreId};
+use tokio::sync::mpsc;
 
-use super::super::happening::{Asked, Asker, Context};
-use super::super::host::{Host, Trouble, Work};
-use super::super::letter::{identity, starts};
-use super::super::process::OnHost;
+use super::super::envelope::{identity, starts};
+use super::super::event::{Asked, Asker, Context};
+use super::super::host::{Host, HostError, Work};
+use super::super::process::{AnyHost, Process};
+use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::store::shortage;
 use super::super::watched::Watched;
 use super::answers::{Streams, answer};
-use super::platform::{SimPlatform, Wish};
-use super::tasks::Tasks;
-use super::{GROUP, Question, Reply};
+use super::platform::SimPlatform;
+use super::{Question, Reply};
 
 /// A process of the placement group.
 pub(in crate::sim) struct Member {
@@ -51,15 +48,7 @@ pub(in crate::sim) struct Member {
 /// The core in one life of the process, and whom it waits for.
 pub(super) struct Life {
     pub(super) service: Service,
-    platform: Arc<SimPlatform>,
-    tasks: Tasks,
-    /// What the shard has yet to answer,
-    asked: BTreeMap<WaiterId, oneshot::Sender<Outcome<Applied>>>,
-    /// and other members.
-    calls: BTreeMap<u64, oneshot::Sender<Reply>>,
-    timers: BTreeMap<u64, oneshot::Sender<()>>,
-    /// Numbers both.
-    last: u64,
+    runtime: Runtime<Watched<Machine>>,
     streams: Streams,
     answers: mpsc::UnboundedSender<Said>,
     said: mpsc::UnboundedReceiver<Said>,
@@ -120,12 +109,13 @@ impl Member {
     }
 
     /// The core begins on what the process has found.
-    fn begin_core(&mut self) -> Result<(), Trouble> {
+    fn begin_core(&mut self) -> Result<(), HostError> {
         self.env.crash(CrashMode::DropUnsynced);
         let known_members = Arc::new(self.known_members());
         let joined = || joined_cluster(&known_members);
         let cluster = self.founds.clone().or_else(joined).expect("it joined one");
         let resolver = Arc::new(MemberResolver {
+            credentials: tinykv_tls::Credentials::default(),
             cluster: cluster.clone(),
             known_members: Arc::clone(&known_members),
             state: self.state.clone(),
@@ -137,16 +127,18 @@ impl Member {
         let is_new = running.is_new;
         known_members
             .check_log(is_new, Path::new(""))
-            .map_err(|failure| Trouble::Violation(format!("D9: {failure}")))?;
+            .map_err(|failure| HostError::Violation(format!("D9: {failure}")))?;
         let (id, life) = (self.host.id, self.host.life);
         let directory = Arc::clone(&running.directory);
-        let platform = Arc::new(SimPlatform::new(
+        let syscalls = Arc::new(Syscalls::default());
+        let platform = Arc::new(SimPlatform {
             directory,
-            starts(id, life),
-            self.env.clone(),
-        ));
+            starts: starts(id, life),
+            env: self.env.clone(),
+            syscalls: Arc::clone(&syscalls),
+        });
         let core = Core::new(CoreParts {
-            platform: platform.clone(),
+            platform,
             state: self.state.clone(),
             cluster,
             known_members,
@@ -156,23 +148,18 @@ impl Member {
         });
         let service = core.service();
         let (answers, said) = mpsc::unbounded_channel();
-        let mut tasks = Tasks::default();
+        let mut runtime = Runtime::new(syscalls);
         let (leader_loop, registration) = core.run(Stop::new());
-        tasks.spawn(leader_loop);
+        runtime.spawn(leader_loop);
         let failed = answers.clone();
-        tasks.spawn(async move {
+        runtime.spawn(async move {
             if let Err(failure) = registration.await {
                 tell(&failed, Said::Failure(failure));
             }
         });
         self.life = Some(Life {
             service,
-            platform,
-            tasks,
-            asked: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            timers: BTreeMap::new(),
-            last: 0,
+            runtime,
             streams: Streams::default(),
             answers,
             said,
@@ -182,50 +169,32 @@ impl Member {
         Ok(())
     }
 
-    /// Lets the core see the world as it is now.
-    fn look(&self, context: &Context) {
-        let (Some(life), Some(running)) = (&self.life, &self.host.running) else {
-            return;
-        };
-        let wall = Duration::from_millis(self.host.clock.wall_ms(context.now()));
-        let lease = running.leases.get(&GROUP);
-        let lease = lease.map(|lease| (lease.term, lease.valid_until));
-        life.platform.set(self.host.local(context), wall, lease);
-    }
-
     /// Runs the core until it waits for something, and says what it has to say.
-    fn run(&mut self, context: &mut Context) -> Result<(), Trouble> {
-        self.look(context);
+    fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
+        set_clocks(&self.env, context, &self.host);
         let (Some(life), Some(running)) = (&mut self.life, &mut self.host.running) else {
             return Ok(());
         };
         for (waiter, outcome) in std::mem::take(&mut running.outcomes) {
-            if let Some(done) = life.asked.remove(&waiter) {
-                let _gave_up_waiting = done.send(outcome);
-            }
+            life.runtime.on_outcome(waiter, &outcome);
         }
-        while let Some(life) = &mut self.life {
-            life.tasks.run();
-            let wishes = life.platform.take_wishes();
-            if wishes.is_empty() {
-                break;
-            }
-            for wish in wishes {
-                self.grant(context, wish);
-            }
-        }
+        let from = Asker::Member {
+            id: self.host.id,
+            life: self.host.life,
+        };
+        life.runtime.run(context, &mut self.host, from, note_step);
         self.note_leadership(context);
         while let Some(life) = &mut self.life
             && let Ok(said) = life.said.try_recv()
         {
             match said {
                 Said::Reply(to, call, reply) => {
-                    self.check(context, &reply).map_err(Trouble::Violation)?;
+                    self.check(context, &reply).map_err(HostError::Violation)?;
                     context.tell(self.host.id, to, call, *reply);
                 }
                 Said::Timestamps(to, call, response, knows_time) => {
                     self.check_timestamps(context, &response, knows_time)
-                        .map_err(Trouble::Violation)?;
+                        .map_err(HostError::Violation)?;
                     context.tell(self.host.id, to, call, Reply::Timestamps(response));
                 }
                 Said::Failure(failure) => {
@@ -238,47 +207,12 @@ impl Member {
         Ok(())
     }
 
-    fn grant(&mut self, context: &mut Context, wish: Wish) {
-        let (id, number) = (self.host.id, self.host.life);
-        let Some(life) = &mut self.life else {
-            return;
-        };
-        life.last += 1;
-        match wish {
-            Wish::Sleep(time, done) => {
-                life.timers.insert(life.last, done);
-                let time = self.host.clock.true_time(time);
-                context.after(time, id, number, Work::Timer(life.last));
-            }
-            Wish::Create(birth) => self.host.post(context, Event::Create(birth)),
-            Wish::Status(done) => {
-                let running = self.host.running.as_ref();
-                let status = running.and_then(|running| running.shard.status(GROUP));
-                let _gave_up_waiting = done.send(status);
-            }
-            Wish::Ask(event, done) => {
-                if let Some(waiter) = self.host.waiter() {
-                    life.asked.insert(waiter, done);
-                    let event = event(waiter);
-                    note_step(context, &event);
-                    self.host.post(context, event);
-                }
-            }
-            Wish::Call(member, question, done) => {
-                life.calls.retain(|_, done| !done.is_closed());
-                life.calls.insert(life.last, done);
-                let from = Asker::Member { id, life: number };
-                context.ask(from, StoreId(member.0), life.last, question);
-            }
-        }
-    }
-
     /// A question arrives.
     pub(in crate::sim) fn on_question(
         &mut self,
         context: &mut Context,
         asked: Asked,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         let Asked {
             from,
             call,
@@ -295,9 +229,9 @@ impl Member {
                 let task = life
                     .streams
                     .send(from, request, cluster_id, service, answers);
-                task.into_iter().for_each(|task| life.tasks.spawn(task));
+                task.into_iter().for_each(|task| life.runtime.spawn(task));
             }
-            question => life.tasks.spawn(async move {
+            question => life.runtime.spawn(async move {
                 let said = match answer(&service, from, cluster_id, question).await {
                     Reply::Timestamps(it) => Said::Timestamps(from, call, it, service.knows_time()),
                     reply => Said::Reply(from, call, Box::new(reply)),
@@ -314,10 +248,9 @@ impl Member {
         context: &mut Context,
         call: u64,
         reply: Reply,
-    ) -> Result<(), Trouble> {
-        let done = self.life.as_mut().and_then(|life| life.calls.remove(&call));
-        if let Some(done) = done {
-            let _gave_up_waiting = done.send(reply);
+    ) -> Result<(), HostError> {
+        if let Some(life) = &mut self.life {
+            life.runtime.on_reply(call, reply);
         }
         self.run(context)
     }
@@ -327,7 +260,7 @@ impl Member {
         &mut self,
         context: &mut Context,
         store: StoreId,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), HostError> {
         if let Some(life) = &mut self.life {
             life.streams.end(store);
         }
@@ -336,7 +269,7 @@ impl Member {
 
     /// The routes as this member has them, if it surely leads at this moment.
     pub(in crate::sim) fn routes(&self, context: &Context) -> Option<Vec<Region>> {
-        self.look(context);
+        set_clocks(&self.env, context, &self.host);
         self.host.running.as_ref()?;
         self.life.as_ref()?.service.leadership()?;
         Some(self.state.read().routes().regions().cloned().collect())
@@ -372,18 +305,12 @@ pub(in crate::sim) fn url_of(name: &str) -> String {
     format!("http://{}", address_of(name))
 }
 
-impl OnHost for Member {
-    type Machine = Watched<Machine>;
-
-    fn host(&self) -> &Host<Watched<Machine>> {
-        &self.host
-    }
-
-    fn host_mut(&mut self) -> &mut Host<Watched<Machine>> {
+impl Process for Member {
+    fn host(&mut self) -> &mut dyn AnyHost {
         &mut self.host
     }
 
-    fn begin(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    fn start(&mut self, context: &mut Context) -> Result<(), HostError> {
         self.life = None;
         self.shortage = shortage();
         self.state = SharedState::default();
@@ -394,24 +321,26 @@ impl OnHost for Member {
         self.run(context)
     }
 
-    fn carry_out(&mut self, context: &mut Context, work: Work) -> Result<(), Trouble> {
+    fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
         match work {
             Work::Timer(number) => {
-                let timer = self.life.as_mut().and_then(|it| it.timers.remove(&number));
-                match timer {
-                    Some(done) if !done.is_closed() => {
-                        let _gave_up_waiting = done.send(());
-                    }
-                    _ => return Ok(()),
+                let life = self.life.as_mut();
+                if !life.is_some_and(|life| life.runtime.on_timer(number)) {
+                    return Ok(());
                 }
             }
             Work::Tick => {
                 self.host.follow_space(context, &mut self.shortage);
-                self.check_leadership(context).map_err(Trouble::Violation)?;
+                self.check_leadership(context)
+                    .map_err(HostError::Violation)?;
                 self.host.work(context, Work::Tick)?;
             }
             work => self.host.work(context, work)?,
         }
         self.run(context)
+    }
+
+    fn end(&mut self) {
+        self.life = None;
     }
 }

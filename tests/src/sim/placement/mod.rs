@@ -8,13 +8,12 @@ mod contacts;
 mod member;
 mod message;
 mod platform;
-mod tasks;
 
 use tinykv_raft::GroupId;
 
 pub(super) use contacts::Contacts;
 pub(super) use member::{Member, url_of};
-pub(super) use message::{Question, Reply, located, wish};
+pub(super) use message::{Question, Reply, located, request};
 
 /// The one group of the members.
 pub(super) const GROUP: GroupId = GroupId(1);

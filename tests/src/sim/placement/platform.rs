@@ -1,7 +1,7 @@
 //! What the core of a member runs on here: its clocks are set and its lease is copied in before it is
 //! polled, and what it wants done is taken out afterwards.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_env::{Env, SimEnv};
@@ -9,6 +9,7 @@ use tinykv_node::directory::{Directory, RegionView};
 use tinykv_node::identity::Starts;
 use tinykv_node::version::CLUSTER_VERSION_MAX;
 use tinykv_placement::core::{Platform, PlatformFuture};
+use tinykv_placement::machine::Machine;
 use tinykv_placement::readiness::Knowledge;
 use tinykv_placement::state::Reply as Applied;
 use tinykv_proto::placement::{
@@ -16,84 +17,24 @@ use tinykv_proto::placement::{
 };
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{
-    AdminAction, AdminRequest, Birth, Command, Event, GroupStatus, Outcome, Proposal, WaiterId,
+    AdminAction, AdminRequest, Birth, Command, Event, GroupStatus, Outcome, Proposal, StoreId,
 };
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
+use super::super::runtime::{Syscall, Syscalls};
+use super::super::watched::Watched;
 use super::{GROUP, Question, Reply};
 
 /// See the module.
 pub(super) struct SimPlatform {
-    directory: Arc<Directory>,
-    starts: Starts,
-    env: SimEnv,
-    lease: Mutex<Option<(Term, Duration)>>,
-    wishes: Mutex<Vec<Wish>>,
-}
-
-/// What the core wants done, and whom it wants to hear of it.
-pub(super) enum Wish {
-    Sleep(Duration, oneshot::Sender<()>),
-    Create(Birth),
-    Status(oneshot::Sender<Option<GroupStatus>>),
-    /// The shard is asked.
-    Ask(
-        Box<dyn FnOnce(WaiterId) -> Event + Send>,
-        oneshot::Sender<Outcome<Applied>>,
-    ),
-    /// Another member is called.
-    Call(PeerId, Question, oneshot::Sender<Reply>),
+    pub(super) directory: Arc<Directory>,
+    pub(super) starts: Starts,
+    pub(super) env: SimEnv,
+    pub(super) syscalls: Arc<Syscalls<Watched<Machine>>>,
 }
 
 impl SimPlatform {
-    pub(super) fn new(directory: Arc<Directory>, starts: Starts, env: SimEnv) -> SimPlatform {
-        SimPlatform {
-            directory,
-            starts,
-            env,
-            lease: Mutex::default(),
-            wishes: Mutex::default(),
-        }
-    }
-
-    /// Lets the core see its clocks and its lease as they are now.
-    pub(super) fn set(&self, now: Duration, wall: Duration, lease: Option<(Term, Duration)>) {
-        self.env.advance(now.saturating_sub(self.env.now()));
-        self.env.set_wall_clock(wall);
-        *self.held() = lease;
-    }
-
-    fn held(&self) -> MutexGuard<'_, Option<(Term, Duration)>> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// What it wanted since this was called last.
-    pub(super) fn take_wishes(&self) -> Vec<Wish> {
-        let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *wishes)
-    }
-
-    fn wish(&self, wish: Wish) {
-        let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        wishes.push(wish);
-    }
-
-    /// Wishes once it is polled. Whoever could answer is there as long as the core.
-    fn ask<T: Send + 'static>(
-        &self,
-        wish: impl FnOnce(oneshot::Sender<T>) -> Wish + Send + 'static,
-    ) -> PlatformFuture<'_, T> {
-        Box::pin(async move {
-            let (done, answer) = oneshot::channel();
-            self.wish(wish(done));
-            match answer.await {
-                Ok(answer) => answer,
-                Err(_) => std::future::pending().await,
-            }
-        })
-    }
-
     fn call<T: Send + 'static>(
         &self,
         member: PeerId,
@@ -101,7 +42,8 @@ impl SimPlatform {
         read: fn(Reply) -> Option<T>,
     ) -> PlatformFuture<'static, Result<T, Status>> {
         let (done, answer) = oneshot::channel();
-        self.wish(Wish::Call(member, question, done));
+        let member = StoreId(member.0);
+        self.syscalls.make(Syscall::Call(member, question, done));
         Box::pin(async move {
             let answer = answer.await.ok().and_then(read);
             answer.ok_or_else(|| Status::unavailable("the member says no"))
@@ -115,7 +57,7 @@ impl Platform for SimPlatform {
     }
 
     fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()> {
-        self.ask(move |done| Wish::Sleep(time, done))
+        self.syscalls.sleep(time)
     }
 
     fn peer(&self) -> Option<Arc<RegionView>> {
@@ -123,7 +65,8 @@ impl Platform for SimPlatform {
     }
 
     fn lease(&self) -> Option<(Term, Duration)> {
-        *self.held()
+        let lease = self.directory.group(GROUP)?.lease().load()?;
+        Some((lease.term, lease.valid_until))
     }
 
     fn changes(&self) -> watch::Receiver<()> {
@@ -131,11 +74,11 @@ impl Platform for SimPlatform {
     }
 
     fn status(&self) -> PlatformFuture<'_, Option<GroupStatus>> {
-        self.ask(Wish::Status)
+        self.syscalls.look(|shard| shard.status(GROUP))
     }
 
     fn create(&self, birth: Birth) {
-        self.wish(Wish::Create(birth));
+        self.syscalls.make(Syscall::Post(Event::Create(birth)));
     }
 
     fn propose(
@@ -151,10 +94,11 @@ impl Platform for SimPlatform {
                 term,
                 command,
                 deadline,
+                answer_by: deadline,
                 waiter,
             })
         };
-        self.ask(move |done| Wish::Ask(Box::new(event), done))
+        self.syscalls.request(event)
     }
 
     fn admin(
@@ -170,7 +114,7 @@ impl Platform for SimPlatform {
                 waiter: Some(waiter),
             })
         };
-        self.ask(move |done| Wish::Ask(Box::new(event), done))
+        self.syscalls.request(event)
     }
 
     fn starts(&self) -> Starts {

@@ -1,331 +1,285 @@
-//! A simulated store: a [`Host`] of regions that answers clients, by the rules of `store/server`.
+//! A simulated store: a [`Host`] of regions on which the production code runs that reports to placement
+//! ([`life`]) and serves clients ([`calls`]).
 
-mod command;
-mod heartbeat;
-mod reporting;
+mod calls;
+mod life;
+mod link;
+mod platform;
 mod space;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_client::retry::Access;
-use tinykv_node::willingness::Shortage;
-use tinykv_raft::GroupId;
-use tinykv_replica::{
-    Answer as Granted, BusyReason, Event, Outcome as Decided, Proposal, ReadRequest, Refusal,
-    Region, StoreId, WaiterId,
-};
-use tinykv_store::checks::{Here, RegionError, Target, check_leader, without_dead_leader};
-use tinykv_store::command::Reply;
+use bytes::Bytes;
+use tinykv_env::SimEnv;
+use tinykv_node::leader_priority::Shortage;
+use tinykv_proto::metapb;
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
 use tinykv_store::machine::RawMachine;
-use tinykv_store::outcome;
-use tinykv_store::service::convert;
+use tinykv_store::reporting::orphans::is_orphan;
+use tinykv_store::splitting::{Places, SplitReason};
+use tinykv_transaction::Timestamp;
 
-use super::client::{Asked, Mark, Method, Packet, Told};
-use super::happening::Context;
-use super::host::{Host, Trouble, Work};
-use super::invariants::Asked as AskedAt;
-use super::placement::Contacts;
-use super::process::OnHost;
+use super::client::Mark;
+use super::event::Context;
+use super::host::{Host, HostError, Work};
+use super::placement::{Contacts, Reply};
+use super::process::{AnyHost, Process};
 use super::watched::Watched;
 
-use self::command::{SPACE, applied, command_of, plan};
-use self::heartbeat::Telling;
-use self::reporting::{LOOK_INTERVAL, Link};
+use self::life::Life;
+use self::link::Link;
 
 pub(super) use self::space::shortage;
+
+/// How often a process looks at its condition.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time a leader has for what the world orders.
+const ORDER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One store of the cluster.
 pub(super) struct Store {
     pub(super) host: Host<Watched<RawMachine>>,
-    /// Calls of clients that the shard has yet to answer.
-    calls: BTreeMap<WaiterId, Call>,
+    /// Writes of clients that the shard has yet to answer.
+    writes: BTreeMap<WaiterId, Mark>,
     /// The connection to placement, if there is any.
-    link: Link,
-    telling: Telling,
+    link: Arc<Link>,
+    /// The clocks that the reporting reads, and the disk with the store's identity, on which nothing fails.
+    env: SimEnv,
+    /// While the process runs.
+    life: Option<Life>,
+    is_founded: bool,
+    /// Whether placement removed the store, and its process ended for good.
+    pub(super) has_left: bool,
+    /// Whether the world said which peers are new after damage of the log.
+    knows_new_peers: bool,
     shortage: Shortage,
-    /// One read in so many asks the shard although there may be a lease; 0: none.
-    pub(super) asks_one_in: u64,
 }
 
 impl Store {
     /// A store that reports to these members of placement.
     pub(super) fn new(host: Host<Watched<RawMachine>>, members: Contacts) -> Store {
+        let env = SimEnv::new(host.id.0);
+        env.set_capacity(Some(1 << 40));
         Store {
             host,
-            calls: BTreeMap::new(),
-            link: Link::new(members),
-            telling: Telling::default(),
+            writes: BTreeMap::new(),
+            link: Arc::new(Link::new(members)),
+            env,
+            life: None,
+            is_founded: false,
+            has_left: false,
+            knows_new_peers: false,
             shortage: shortage(),
-            asks_one_in: 0,
         }
     }
 
-    /// Takes what the shard has answered.
-    fn settle(&mut self, context: &mut Context) -> Result<(), Trouble> {
+    /// Takes what the shard has answered, and lets the reporting go on.
+    fn settle(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.host.running else {
             return Ok(());
         };
+        let changed = std::mem::take(&mut running.changed);
         for (waiter, outcome) in std::mem::take(&mut running.outcomes) {
-            self.on_outcome(context, waiter, outcome)?;
+            self.on_outcome(context, waiter, &outcome);
         }
-        Ok(())
-    }
-
-    /// A client's request arrives: a read inside the lease is answered here and now.
-    pub(super) fn on_call(&mut self, context: &mut Context, packet: Packet) -> Result<(), Trouble> {
-        let call = Call::new(&packet, context, &self.host);
-        match self.begin_call(context, &call)? {
-            Begun::Answered(answer) => self.answer(context, &call, *answer),
-            Begun::Asked(waiter, event) => {
-                self.calls.insert(waiter, call);
-                self.host.post(context, *event);
-            }
-            Begun::Nowhere => {}
-        }
-        Ok(())
-    }
-
-    fn begin_call(&mut self, context: &mut Context, call: &Call) -> Result<Begun, Trouble> {
-        let now = self.host.local(context);
-        let Target { region, epoch, .. } = call.target;
-        let here = self.here(region);
-        if let Err(error) = check_leader(&call.target, self.host.id, here.as_ref()) {
-            let from = self.host.id.0;
-            let reaches = |store: StoreId| !context.network.is_cut(from, store.0);
-            return Ok(Begun::answered(Err(without_dead_leader(error, reaches))));
-        }
-        let (Some(running), Some(here)) = (&self.host.running, here) else {
-            return Ok(Begun::Nowhere);
+        let Some(life) = &mut self.life else {
+            return Ok(());
         };
-        let deadline = now + call.patience();
-        let (group, peer) = (region, Some(call.target.peer));
-        if call.method.access() == Access::Write {
-            if self.host.is_out_of_space() {
-                context.report.probe("write_refused_for_want_of_space");
-                let busy = Refusal::Busy {
-                    reason: BusyReason::DiskFull,
-                    wait: Duration::from_millis(50),
-                };
-                return Ok(Begun::answered(Err(outcome::refused(busy, &call.target))));
-            }
-            let operation = match plan(&call.asked) {
-                Ok(operation) => operation,
-                Err(refused) => {
-                    let told = call.method.failed(None, refused.to_string());
-                    return Ok(Begun::answered(Ok(told)));
-                }
-            };
-            context
-                .fates
-                .on_proposed(call.mark)
-                .map_err(Trouble::Violation)?;
-            let waiter = self.host.waiter().expect("it runs");
-            let proposal = Proposal {
-                group,
-                peer,
-                term: None,
-                command: command_of(epoch, operation),
-                deadline,
-                waiter,
-            };
-            return Ok(Begun::Asked(waiter, Box::new(Event::Propose(proposal))));
+        for group in changed {
+            life.reporting.changed_regions.note(group);
         }
-        let lease = running.leases.get(&group);
-        let in_lease = lease
-            .is_some_and(|lease| now < lease.valid_until && lease.epoch.version == epoch.version);
-        if in_lease && !context.random.chance(self.asks_one_in) {
-            context.report.probe("read_in_lease");
-            if let Some(running) = &mut self.host.running {
-                running.read_in_lease.insert(group);
-            }
-            let region = Arc::new(here.state.region.clone());
-            return Ok(Begun::answered(self.read(&region, &call.asked)?));
+        if let Some(failure) = life.run(context, &mut self.host) {
+            context.trace(format_args!("store {} leaves: {failure}", self.host.id));
+            context.report.probe("store_left");
+            self.has_left = true;
         }
-        let waiter = self.host.waiter().expect("it runs");
-        let request = ReadRequest {
-            group,
-            peer,
-            epoch: Some(epoch),
-            deadline,
-            waiter,
-        };
-        Ok(Begun::Asked(waiter, Box::new(Event::Read(request))))
+        if let Some(problem) = life.runtime.problem.take() {
+            return Err(self.host.failure(&problem));
+        }
+        for (waiter, mark) in life.platform.writes.take_proposed() {
+            let proposed = context.fates.on_proposed(mark);
+            proposed.map_err(HostError::Violation)?;
+            self.writes.insert(waiter, mark);
+        }
+        match self.host.computer.env.is_stopped() {
+            true => Err(HostError::Crashed),
+            false => Ok(()),
+        }
     }
 
-    /// What the store knows of a region.
-    fn here(&self, group: GroupId) -> Option<Here> {
-        let running = self.host.running.as_ref()?;
-        let state = self.host.region(group)?;
-        let status = running.shard.status(group)?;
-        Some(Here {
-            state: Arc::clone(state),
-            peer: status.peer.id,
-            leader: status.raft.leader,
-            term: status.raft.hard_state.term,
-        })
+    /// There is a cluster: the store begins to report, and does so in each life from now on.
+    pub(super) fn join(&mut self, context: &mut Context) -> Result<(), HostError> {
+        self.is_founded = true;
+        if let Some(life) = &mut self.life
+            && !self.link.is_empty()
+        {
+            life.join(self.host.config.log_was_damaged);
+        }
+        self.settle(context)
     }
 
-    fn published(&self, group: GroupId) -> Option<&Region> {
-        self.host.region(group).map(|state| &state.region)
-    }
-
-    /// The message that the real store makes of it.
-    fn answer(&self, context: &mut Context, call: &Call, answer: Result<Told, RegionError>) {
-        let told = answer.unwrap_or_else(|error| {
-            let told = convert::error_to_proto(&error, SPACE.asker());
-            call.method.failed(Some(told), convert::text(&error))
-        });
-        let (mark, method) = (call.mark, call.method);
-        let bytes = told.encode();
-        let packet = Packet {
-            mark,
-            method,
-            bytes,
-        };
-        context.answer(self.host.id, packet);
-    }
-
-    fn on_outcome(
+    /// A member of placement says something.
+    pub(super) fn on_told(
         &mut self,
         context: &mut Context,
-        waiter: WaiterId,
-        outcome: Decided<Reply>,
-    ) -> Result<(), Trouble> {
-        if self.on_order_done(context, waiter, &outcome) {
-            return Ok(());
+        by: StoreId,
+        call: u64,
+        reply: Reply,
+    ) -> Result<(), HostError> {
+        match (reply, &mut self.life) {
+            (Reply::Members(members), _) => self.link.hear(&members),
+            (Reply::Order(order), _) => self.link.on_order(by, order),
+            (Reply::Failed { .. }, _) if call == 0 => self.link.turn_away(by),
+            (reply, Some(life)) => life.runtime.on_reply(call, reply),
+            (_, None) => {}
         }
-        let Some(call) = self.calls.remove(&waiter) else {
-            return Ok(());
-        };
-        let answer = match outcome {
-            Decided::Ok(Granted::Applied { reply, .. }) => Ok(applied(&call.asked, reply)),
-            Decided::Ok(Granted::Read(grant)) => {
-                context.report.probe("read_index");
-                let group = call.target.region;
-                self.host.check_read(context, group, &grant, &call.begun)?;
-                self.read_granted(&call)?
-            }
-            Decided::Ok(_) => return Ok(()),
-            Decided::DefinitelyNot(refusal) => {
-                context.fates.on_refused(call.mark);
-                Err(outcome::refused(refusal, &call.target))
-            }
-            // Nothing is unknown about a read that was not served.
-            Decided::Undetermined(_) if call.method.access() == Access::Read => {
-                let region = call.target.region;
-                let leader = None;
-                Err(RegionError::NotLeader { region, leader })
-            }
-            Decided::Undetermined(doubt) => Err(outcome::undetermined(doubt)),
-        };
-        self.answer(context, &call, answer);
-        Ok(())
+        self.settle(context)
     }
 
-    /// The region as published after the snapshot was taken: had a split changed the data in it,
-    /// it would show here.
-    fn read_granted(&self, call: &Call) -> Result<Result<Told, RegionError>, Trouble> {
-        let group = call.target.region;
-        let region = match self.here(group) {
-            Some(here) if here.peer == call.target.peer => Arc::new(here.state.region.clone()),
-            _ => return Ok(Err(RegionError::RegionNotFound { region: group })),
-        };
-        if region.epoch.version != call.target.epoch.version {
-            let regions = vec![region];
-            return Ok(Err(RegionError::EpochNotMatch { regions }));
+    /// The connection to a member of placement broke.
+    pub(super) fn on_member_gone(
+        &mut self,
+        context: &mut Context,
+        member: StoreId,
+    ) -> Result<(), HostError> {
+        self.link.turn_away(member);
+        if let Some(life) = &mut self.life {
+            life.runtime.on_member_gone(member);
         }
-        self.read(&region, &call.asked)
+        self.settle(context)
     }
-}
 
-/// A call of a client.
-struct Call {
-    mark: Mark,
-    method: Method,
-    asked: Asked,
-    target: Target,
-    begun: AskedAt,
-}
-
-/// How a call begins.
-enum Begun {
-    /// It is over.
-    Answered(Box<Result<Told, RegionError>>),
-    /// The shard has to decide it.
-    Asked(WaiterId, Box<Event>),
-    /// The store is down.
-    Nowhere,
-}
-
-impl Begun {
-    fn answered(answer: Result<Told, RegionError>) -> Begun {
-        Begun::Answered(Box::new(answer))
+    /// It is told by its settings who the members of placement are.
+    pub(super) fn set_contacts(&mut self, members: Vec<StoreId>) {
+        self.link.learn(members);
     }
-}
 
-impl Call {
-    fn new(packet: &Packet, context: &Context, host: &Host<Watched<RawMachine>>) -> Call {
-        let asked = packet.method.request(&packet.bytes);
-        let target = convert::target(asked.context());
-        let state = host.region(target.region);
-        let counted = state.map(|state| state.region.configuration());
-        Call {
-            mark: packet.mark,
-            method: packet.method,
-            begun: context
-                .invariants
-                .asked(context.now(), target.region, counted),
-            target,
-            asked,
+    /// The region is to be split at these keys, with ids of placement.
+    pub(super) fn request_split(&mut self, region: &Region, keys: Vec<Bytes>) {
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        let splitter = Arc::clone(&life.reporting.splitter);
+        let (group, epoch) = (region.id, region.epoch);
+        life.runtime.spawn(async move {
+            let (places, reason) = (Places::At(keys), SplitReason::Admin);
+            if let Err(problem) = splitter.split(group, Some(epoch), places, reason).await {
+                splitter.complain(group, &problem);
+            }
+        });
+    }
+
+    /// The world orders something where there is no placement.
+    pub(super) fn admin(&mut self, context: &mut Context, group: GroupId, action: AdminAction) {
+        let request = AdminRequest {
+            group,
+            action,
+            deadline: self.host.local(context) + ORDER_TIME_MAX,
+            waiter: self.host.waiter(),
+        };
+        self.host.post(context, Event::Admin(request));
+    }
+
+    /// Whether damage may have taken peers out of the log, and neither placement nor the world has said
+    /// which ones are new.
+    pub(super) fn wants_new_peers(&self) -> bool {
+        let is_alone = self.life.is_some() && (self.link.is_empty() || !self.is_founded);
+        is_alone && !self.knows_new_peers && self.host.config.log_was_damaged
+    }
+
+    pub(super) fn on_new_peers(&mut self, context: &mut Context, first: PeerId) {
+        self.knows_new_peers = true;
+        self.host.post(context, Event::NewPeersFrom(first));
+    }
+
+    /// Where there is no placement the world says what became of a region whose peer has no leader.
+    pub(super) fn on_orphan(
+        &mut self,
+        context: &mut Context,
+        group: GroupId,
+        known: &metapb::Region,
+    ) {
+        let Some(running) = self.host.running.as_ref() else {
+            return;
+        };
+        let version_here = |other| {
+            let status = running.shard.status(other)?;
+            Some(status.state.map_or(0, |state| state.region.epoch.version))
+        };
+        if let Some(status) = running.shard.status(group)
+            && is_orphan(group, &status, known, version_here)
+        {
+            let peer = status.peer.id;
+            self.host.post(context, Event::Destroy { group, peer });
         }
     }
 
-    /// How long the asker waits; a little less, so that it is told of its doubt in time.
-    fn patience(&self) -> Duration {
-        let execution_ms = self.asked.context().map(|it| it.max_execution_duration_ms);
-        let time = Duration::from_millis(execution_ms.unwrap_or(0));
-        time - (time / 10).min(Duration::from_millis(25))
+    /// The process looks at its condition.
+    fn look(&mut self, context: &mut Context) {
+        let interval = self.host.computer.clock.true_time(LOOK_INTERVAL);
+        context.after(interval, self.host.id, self.host.life, Work::Report);
+        self.host.follow_space(context, &mut self.shortage);
+        if let Some(life) = &mut self.life {
+            life.look(context, &self.host, &self.shortage);
+            if life.reporting.told.cleared_here() > Timestamp::ZERO {
+                context.report.probe("history_cleared");
+            }
+        }
     }
 }
 
-impl OnHost for Store {
-    type Machine = Watched<RawMachine>;
-
-    fn host(&self) -> &Host<Watched<RawMachine>> {
-        &self.host
-    }
-
-    fn host_mut(&mut self) -> &mut Host<Watched<RawMachine>> {
+impl Process for Store {
+    fn host(&mut self) -> &mut dyn AnyHost {
         &mut self.host
     }
 
-    fn begin(&mut self, context: &mut Context) -> Result<(), Trouble> {
-        self.calls.clear();
-        self.link.restart(self.host.local(context));
-        self.telling = Telling::default();
+    fn start(&mut self, context: &mut Context) -> Result<(), HostError> {
+        self.writes.clear();
+        self.life = None;
+        self.knows_new_peers = false;
         self.shortage = shortage();
         self.host
             .start(context, Box::new(|_| Watched(RawMachine)))?;
+        let running = self.host.running.as_ref();
+        self.life = running.map(|it| Life::new(&self.host, it, &self.env, &self.link));
         context.after(LOOK_INTERVAL, self.host.id, self.host.life, Work::Report);
+        match self.is_founded {
+            true => self.join(context),
+            false => self.settle(context),
+        }
+    }
+
+    fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
+        match work {
+            Work::Report => self.look(context),
+            Work::Timer(number) => {
+                let life = self.life.as_mut();
+                if !life.is_some_and(|life| life.runtime.on_timer(number)) {
+                    return Ok(());
+                }
+            }
+            work => self.host.work(context, work)?,
+        }
         self.settle(context)
     }
 
-    fn carry_out(&mut self, context: &mut Context, work: Work) -> Result<(), Trouble> {
-        if let Work::Report = work {
-            self.host.follow_space(context, &mut self.shortage);
-            self.report(context);
-            return Ok(());
-        }
-        self.host.work(context, work)?;
-        self.settle(context)
+    fn end(&mut self) {
+        self.life = None;
     }
 }
 
 /// The ids of stores, from which theirs addresses follow.
 pub(super) fn store_id(index: usize) -> StoreId {
     StoreId(FIRST_STORE + index as u64)
+}
+
+/// Where a store is.
+pub(super) fn address(store: StoreId) -> String {
+    format!("127.0.0.1:{store}")
 }
 
 /// As placement hands them out.

@@ -1,14 +1,14 @@
-//! A process leads by the space on its disk, as the upkeep of a real one has it.
+//! A process leads by the space on its disk, as the maintenance of a real one has it.
 
 use std::path::Path;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_node::willingness::Shortage;
-use tinykv_raft::Willingness;
+use tinykv_node::leader_priority::Shortage;
+use tinykv_raft::LeaderPriority;
 use tinykv_replica::{Event, StateMachine};
 
-use super::super::happening::Context;
+use super::super::event::Context;
 use super::super::host::Host;
 
 /// With less than this a disk counts as full.
@@ -20,23 +20,23 @@ pub(in crate::sim) fn shortage() -> Shortage {
 }
 
 impl<S: StateMachine> Host<S> {
-    /// Looks at the disk, and changes the willingness to lead where that follows.
+    /// Looks at the disk, and changes the leader_priority to lead where that follows.
     pub(in crate::sim) fn follow_space(&mut self, context: &mut Context, shortage: &mut Shortage) {
         let now = self.local(context);
-        let Ok(available) = self.env.available_space(Path::new("")) else {
+        let Ok(available) = self.computer.env.available_space(Path::new("")) else {
             return;
         };
         let is_roomy = available >= RESERVE_BYTES;
         let has_space = is_roomy && !self.is_out_of_space();
-        let Some(willingness) = shortage.look(has_space, now) else {
+        let Some(leader_priority) = shortage.look(has_space, now) else {
             return;
         };
-        match willingness {
-            Willingness::Reluctant => context.report.probe("reluctant_for_want_of_space"),
+        match leader_priority {
+            LeaderPriority::Last => context.report.probe("reluctant_for_want_of_space"),
             // It may be reluctant for another reason.
-            Willingness::Willing if self.config.willingness != willingness => return,
-            Willingness::Willing => {}
+            LeaderPriority::Normal if self.config.leader_priority != leader_priority => return,
+            LeaderPriority::Normal => {}
         }
-        self.post(context, Event::SetWillingness(willingness));
+        self.post(context, Event::SetLeaderPriority(leader_priority));
     }
 }

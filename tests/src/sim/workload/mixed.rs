@@ -1,5 +1,6 @@
 //! Dice: each client draws each operation anew, with weights that the seed has drawn.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_client::walk::Direction;
@@ -36,6 +37,7 @@ enum Kind {
     BatchGet,
     BatchPut,
     Remove,
+    Together,
 }
 
 /// The generator.
@@ -87,6 +89,24 @@ impl Mixed {
         (0..count).map(|_| self.pick(from)).collect()
     }
 
+    fn together(&mut self, client: usize, now: Duration) -> Wanted {
+        let mut actions = BTreeMap::new();
+        while actions.len() < 2 {
+            match self.next(client, now) {
+                Wanted::One { key, action } => actions.extend([(key, action)]),
+                Wanted::BatchGet(keys) => {
+                    actions.extend(keys.into_iter().map(|key| (key, Action::Get)))
+                }
+                Wanted::BatchPut(pairs) => {
+                    actions.extend(pairs.into_iter().map(|(key, it)| (key, Action::Put(it))))
+                }
+                Wanted::Together(more) => actions.extend(more),
+                Wanted::Scan { .. } | Wanted::Remove { .. } => {}
+            }
+        }
+        Wanted::Together(actions)
+    }
+
     fn scan(&mut self) -> Wanted {
         // A bound, or none.
         let one = self.pick(|this| &this.all);
@@ -109,7 +129,12 @@ impl Mixed {
 }
 
 impl Workload for Mixed {
-    fn next(&mut self, client: usize, _now: Duration) -> Wanted {
+    fn allow_transactions(&mut self) {
+        let weight = self.random.between(0, 3);
+        self.lots.extend((0..weight).map(|_| Kind::Together));
+    }
+
+    fn next(&mut self, client: usize, now: Duration) -> Wanted {
         let lot = self.random.below(self.lots.len() as u64) as usize;
         let register = self.pick(|this| &this.keys.registers);
         match self.lots[lot] {
@@ -130,6 +155,7 @@ impl Workload for Mixed {
                 let counter = self.pick(|this| &this.keys.counters);
                 Wanted::one(&counter, Action::Increment(1))
             }
+            Kind::Together => self.together(client, now),
             Kind::Scan => self.scan(),
             Kind::BatchGet => Wanted::BatchGet(self.some(|this| &this.all)),
             Kind::BatchPut => {

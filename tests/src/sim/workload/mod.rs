@@ -23,6 +23,8 @@ use super::report::Report;
 /// Something that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
+    /// Operations on keys of any regions, all at one instant.
+    Together(BTreeMap<String, Action>),
     One {
         key: String,
         action: Action,
@@ -68,6 +70,9 @@ impl Wanted {
 
 /// A generator.
 pub(super) trait Workload {
+    /// Stores can call each other, so operations on keys of several regions may be one transaction.
+    fn allow_transactions(&mut self) {}
+
     /// What a client does now.
     fn next(&mut self, client: usize, now: Duration) -> Wanted;
 

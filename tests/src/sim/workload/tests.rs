@@ -85,6 +85,7 @@ fn over_seeds_everything_is_wanted() {
         Wanted::Scan { .. } => "scan",
         Wanted::BatchGet(_) => "batch get",
         Wanted::BatchPut(_) => "batch put",
+        Wanted::Together(_) => unreachable!("they were not allowed"),
         Wanted::Remove { .. } => "remove",
     };
     let mut kinds = [BTreeSet::new(), BTreeSet::new()];

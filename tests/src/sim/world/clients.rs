@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use tinykv_client::retry::Failure;
 use tinykv_keys::Asker;
 use tinykv_replica::{Peer, Region, StoreId};
 
 use crate::checker::Action;
 
 use super::super::client::{Finished, Mark, Next, Packet};
-use super::super::happening::{Happening, NOTICE_DELAY, client_address};
+use super::super::event::{NOTICE_DELAY, SimEvent, client_address};
 use super::super::placement::located;
 use super::super::workload::{self, Wanted};
 use super::World;
@@ -45,10 +47,10 @@ impl World {
                 let address = client_address(client);
                 let delays = context.network.send(address, to.0, &mut context.random);
                 if let Some(delay) = delays.first() {
-                    let call = Happening::Call { to, packet };
+                    let call = SimEvent::Call { to, packet };
                     context.schedule.after(*delay, call);
                 }
-                let reminder = Happening::Remind { client, attempt };
+                let reminder = SimEvent::Remind { client, attempt };
                 context.schedule.after(remind, reminder);
             }
             Next::Locate {
@@ -56,17 +58,17 @@ impl World {
                 attempt,
                 remind,
             } => {
-                let locate = Happening::Locate {
+                let locate = SimEvent::Locate {
                     client,
                     attempt,
                     key,
                 };
                 context.schedule.after(Duration::ZERO, locate);
-                let reminder = Happening::Remind { client, attempt };
+                let reminder = SimEvent::Remind { client, attempt };
                 context.schedule.after(remind, reminder);
             }
             Next::Wait { attempt, remind } => {
-                let reminder = Happening::Remind { client, attempt };
+                let reminder = SimEvent::Remind { client, attempt };
                 context.schedule.after(remind, reminder);
             }
             Next::Finished(finished) => self.finished(client, finished),
@@ -78,8 +80,31 @@ impl World {
         let Mark {
             client, attempt, ..
         } = packet.mark;
+        if self.is_bank(client) {
+            let bytes = packet.bytes.clone();
+            return self.at_bank(|bank| bank.on_answer(attempt, Ok(bytes)));
+        }
         let now = self.context.now();
         let next = self.clients[client].on_answer(now, attempt, &packet.bytes);
+        self.next(client, next);
+    }
+
+    /// A client's connection to a store broke.
+    pub(super) fn on_broken(&mut self, client: usize, attempt: u64, sent: bool) {
+        if self.is_bank(client) {
+            let cause = "it broke".to_owned();
+            return self.at_bank(|bank| bank.on_answer(attempt, Err(Failure::Lost { cause })));
+        }
+        let next = self.clients[client].on_broken(self.context.now(), attempt, sent);
+        self.next(client, next);
+    }
+
+    /// A client wanted to be reminded.
+    pub(super) fn on_reminder(&mut self, client: usize, attempt: u64) {
+        if self.is_bank(client) {
+            return self.at_bank(|bank| bank.on_time(attempt));
+        }
+        let next = self.clients[client].on_reminder(self.context.now(), attempt);
         self.next(client, next);
     }
 
@@ -92,7 +117,7 @@ impl World {
         let address = client_address(client);
         let delays = context.network.send(at.0, address, &mut context.random);
         if let Some(delay) = delays.first().filter(|_| !context.random.chance(4)) {
-            let broken = Happening::Broken {
+            let broken = SimEvent::Broken {
                 client,
                 attempt,
                 sent: context.random.chance(2),
@@ -109,7 +134,7 @@ impl World {
             if let Some(attempt) = self.clients[client].waits_for(at)
                 && !is_cut
             {
-                let broken = Happening::Broken {
+                let broken = SimEvent::Broken {
                     client,
                     attempt,
                     sent: true,
@@ -122,19 +147,23 @@ impl World {
 
     /// With placement clients ask it. Without they know who holds what; what they know may be
     /// outdated when they use it.
-    pub(super) fn locate(&mut self, client: usize, attempt: u64, key: &str) {
+    pub(super) fn locate(&mut self, client: usize, attempt: u64, key: Bytes) {
         if !self.members.is_empty() {
             return self.ask_to_locate(client, attempt, key);
         }
-        let route = located(self.omniscience(key), Asker::Raw);
+        let route = located(self.omniscience(|region| region.contains(&key)), Asker::Raw);
         let next = self.clients[client].on_route(self.context.now(), attempt, route);
         self.next(client, next);
     }
 
-    fn omniscience(&self, key: &str) -> Option<(Region, Option<Peer>)> {
+    /// The newest region that holds a key, and who leads there.
+    pub(super) fn omniscience(
+        &self,
+        holds: impl Fn(&Region) -> bool,
+    ) -> Option<(Region, Option<Peer>)> {
         let newest = self.newest_regions().into_values();
         let region = newest
-            .filter(|region| region.contains(key.as_bytes()))
+            .filter(holds)
             .max_by_key(|region| region.epoch.version)?;
         let leader = self.leader(region.id);
         let leader = leader.and_then(|index| region.peer_on(self.stores[index].host.id));
@@ -182,7 +211,7 @@ impl World {
             None => self.workload.pause(client, now),
             Some(_) => Duration::from_millis(self.context.random.between(1, 25)),
         };
-        let begin = Happening::Begin { client };
+        let begin = SimEvent::Begin { client };
         self.context.schedule.after(pause, begin);
     }
 }

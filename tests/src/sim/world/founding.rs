@@ -8,10 +8,11 @@ use tinykv_placement::state::{Command, Reply as Applied, Settings, StoreLife, St
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Birth, Event, Peer, Region, RegionEpoch, RegionState, StoreId};
 
-use super::super::happening::{Asker, Happening};
+use super::super::envelope::incarnation;
+use super::super::event::{Asker, SimEvent};
 use super::super::network::Weather;
 use super::super::placement::Question;
-use super::super::store::FIRST_STORE;
+use super::super::store::{FIRST_STORE, address, store_id};
 use super::World;
 
 /// How often whoever founds the cluster looks, and how long it waits for an answer.
@@ -82,9 +83,7 @@ impl World {
             return Ok(());
         }
         self.plan_founding()?;
-        self.context
-            .schedule
-            .after(FOUND_INTERVAL, Happening::Found);
+        self.context.schedule.after(FOUND_INTERVAL, SimEvent::Found);
         Ok(())
     }
 
@@ -119,6 +118,7 @@ impl World {
                 false => 600_000,
             },
             leader_settle_ms: self.context.random.between(100, 3_000),
+            gc_life_ms: self.context.random.between(1_000, 5_000),
             joint_changes: self.context.random.chance(2) && self.setup.allows("joint"),
             ..Settings::default()
         };
@@ -134,7 +134,7 @@ impl World {
         });
         self.founding.commands = commands;
         let reserved = FIRST_STORE..FIRST_STORE + u64::from(FOUNDING_IDS);
-        self.context.invariants.on_ids(reserved)
+        self.context.invariants.placement.on_ids(reserved)
     }
 
     /// Tells placement the next thing, and again if it does not answer.
@@ -152,9 +152,7 @@ impl World {
             let question = Question::Command(command);
             self.context.ask(Asker::Operator, member, 0, question);
         }
-        self.context
-            .schedule
-            .after(FOUND_INTERVAL, Happening::Found);
+        self.context.schedule.after(FOUND_INTERVAL, SimEvent::Found);
     }
 
     /// Placement answers whoever founds the cluster.
@@ -166,11 +164,15 @@ impl World {
         self.founding.told_at = None;
         if self.founding.commands.is_empty() {
             self.begin_life();
+            for index in 0..self.stores.len() {
+                let outcome = self.stores[index].join(&mut self.context);
+                self.settle(store_id(index), outcome)?;
+            }
         }
         Ok(())
     }
 
-    /// The first regions are born, clients begin, and so does bad luck.
+    /// The first regions are born, clients begin, and so do faults.
     fn begin_life(&mut self) {
         self.founding.is_done = true;
         self.safety_until = self.context.now() + self.setup.safety_phase();
@@ -180,13 +182,14 @@ impl World {
         }
         for client in 0..self.clients.len() {
             let delay = Duration::from_millis(self.context.random.below(300));
-            let begin = Happening::Begin { client };
+            let begin = SimEvent::Begin { client };
             self.context.schedule.after(delay, begin);
             if !self.members.is_empty() {
-                let draw = Happening::Draw { client };
+                let draw = SimEvent::Draw { client };
                 self.context.schedule.after(delay, draw);
             }
         }
+        self.at_bank(|bank| bank.open());
         self.next_fault();
     }
 
@@ -240,12 +243,12 @@ impl World {
 fn record(store: StoreId) -> StoreRecord {
     StoreRecord {
         id: store,
-        address: format!("127.0.0.1:{store}"),
+        address: address(store),
         peer_address: String::new(),
         status_address: String::new(),
         version: String::new(),
         labels: BTreeMap::new(),
-        incarnation: store.0,
+        incarnation: incarnation(store),
         start_number: 1,
         process: 0,
         life: StoreLife::Serving,

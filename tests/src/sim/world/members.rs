@@ -10,10 +10,10 @@ use tinykv_proto::placement::{self, ChangeMembersRequest, JoinRequest};
 use tinykv_raft::PeerId;
 use tinykv_replica::{PeerRole, Region, StoreId};
 
-use super::super::happening::{Asker, Happening};
+use super::super::event::{Asker, SimEvent};
 use super::super::host::Host;
 use super::super::placement::{GROUP, Member, Question, url_of};
-use super::World;
+use super::{World, index_of};
 
 /// More would make every entry slower and nothing rarer.
 const MEMBERS_MAX: usize = 5;
@@ -64,7 +64,7 @@ impl World {
             is_invited: false,
             is_done: false,
         });
-        let knock = Happening::Knock { newcomer };
+        let knock = SimEvent::Knock { newcomer };
         self.context.schedule.after(Duration::ZERO, knock);
         true
     }
@@ -77,7 +77,7 @@ impl World {
             return;
         }
         let (name, url) = (known.name.clone(), url_of(&known.name));
-        let again = Happening::Knock { newcomer };
+        let again = SimEvent::Knock { newcomer };
         self.context.schedule.after(KNOCK_INTERVAL, again);
         if !known.is_invited
             && let Some(member) = self.serving_member()
@@ -85,7 +85,8 @@ impl World {
             let (name, url) = (name.clone(), url.clone());
             let add = Change::Add(placement::NewMember { name, url });
             let call = newcomer as u64 + 1;
-            self.context.ask(Asker::Operator, member, call, wish(add));
+            self.context
+                .ask(Asker::Operator, member, call, request(add));
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
@@ -149,18 +150,18 @@ impl World {
         self.removals_of_members.push(PeerId(leaves.0));
         self.context
             .trace(format_args!("member {leaves} is to leave"));
-        let remove = wish(Change::Remove(leaves.0));
+        let remove = request(Change::Remove(leaves.0));
         self.context.ask(Asker::Operator, leader, 0, remove);
         true
     }
 
     /// A process that found that it may not take part is gone.
-    pub(super) fn let_members_leave(&mut self, at: StoreId) {
-        let Some(index) = self.member_index(at) else {
-            return;
+    pub(super) fn let_leave(&mut self, at: StoreId) {
+        let has_left = match self.member_index(at) {
+            Some(index) => self.members[index].has_left,
+            None => self.stores[index_of(at)].has_left,
         };
-        let member = &self.members[index];
-        if member.has_left && member.host.running.is_some() {
+        if has_left && self.host(at).is_running() {
             self.stop(at, CrashMode::KeepAll);
         }
     }
@@ -220,6 +221,15 @@ impl World {
         if let Some(newcomer) = self.newcomers.iter().find(|it| !it.is_done) {
             return Some(format!("{} has not joined placement", newcomer.name));
         }
+        let stores = self.stores.iter();
+        let wrong = stores.map(|store| (store.host.id, store.has_left));
+        let mut wrong = wrong.filter(|(id, has_left)| *has_left != state.has_left(*id));
+        if let Some((store, has_left)) = wrong.next() {
+            return Some(format!(
+                "D9: whether store {store} was removed: {}; whether its process has ended: {has_left}",
+                !has_left
+            ));
+        }
         self.members.iter().find_map(|member| {
             let id = PeerId(member.host.id.0);
             let is_removed = state.has_removed_member(id);
@@ -231,7 +241,7 @@ impl World {
     }
 }
 
-fn wish(change: Change) -> Question {
+fn request(change: Change) -> Question {
     Question::ChangeMembers(ChangeMembersRequest {
         change: Some(change),
         ..ChangeMembersRequest::default()

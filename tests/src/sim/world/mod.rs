@@ -1,14 +1,15 @@
-//! The cluster, its clients and its bad luck: one seed from beginning to end.
+//! The cluster, its clients and its faults: one seed from beginning to end.
 
+mod admin_call;
 mod clients;
+mod convergence;
+mod faults;
 mod founding;
-mod luck;
 mod members;
 mod placement;
-mod quiet;
 mod size;
-mod steering;
 mod topology;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,19 +22,20 @@ use crate::checker::{self, Operation, Violation};
 
 use super::Outcome;
 use super::client::{Client, Packet};
+use super::event::{Context, NOTICE_DELAY, SimEvent};
 use super::faults::Plan;
-use super::happening::{Context, Happening, NOTICE_DELAY};
-use super::host::{Host, Trouble, Work};
+use super::host::{Host, HostError, Hurt, Work};
 use super::network::{Network, Weather};
 use super::placement::{Contacts, Member};
-use super::process::Process;
+use super::process::{AnyHost, Process};
 use super::setup::Setup;
 use super::store::{FIRST_STORE, Store, store_id};
+use super::transactions::Bank;
 use super::workload::{self, Keys, Workload};
 
+use self::convergence::{Healed, LIVENESS_LIMIT};
 use self::founding::{Founding, Ids};
 use self::members::Newcomer;
-use self::quiet::{Healed, LIVENESS_LIMIT};
 use self::size::Size;
 
 /// Fewer operations than that are no proof of anything.
@@ -58,6 +60,8 @@ pub(super) struct World {
     /// Whom each client takes for the members of placement, by number.
     contacts: Vec<Contacts>,
     clients: Vec<Client>,
+    /// Clients of transactions; its number is that behind the last client.
+    bank: Option<Bank>,
     workload: Box<dyn Workload>,
     plan: Plan,
     /// All keys there are.
@@ -93,9 +97,8 @@ impl World {
                     host.config.hibernate_after_ticks = size.hibernate_after;
                 }
                 let contacts = Contacts::new(member_ids.clone());
-                let mut store = Store::new(host, contacts);
-                store.asks_one_in = size.asks_one_in;
-                store
+                host.withholds_one_in = size.withholds_one_in;
+                Store::new(host, contacts)
             })
             .collect();
         let members: Vec<Member> = member_ids
@@ -115,7 +118,12 @@ impl World {
             .clients
             .map_or(usize::MAX, |most| most.max(1) as usize);
         clients.truncate(most);
-        let workload = workload::draw(&kinds, clients.len(), &mut random);
+        let has_bank = !members.is_empty() && random.chance(2);
+        let bank = has_bank.then(|| Bank::new(clients.len(), keys.clone(), random.fork()));
+        let mut workload = workload::draw(&kinds, clients.len(), &mut random);
+        if has_bank {
+            workload.allow_transactions();
+        }
         let plan = Plan::draw(random.fork());
         World {
             context: Context::new(Network::new(Weather::FAIR), random, keep_trace),
@@ -129,8 +137,9 @@ impl World {
             members,
             newcomers: Vec::new(),
             removals_of_members: Vec::new(),
-            contacts: vec![Contacts::new(member_ids); clients.len()],
+            contacts: vec![Contacts::new(member_ids); clients.len() + 1],
             clients,
+            bank,
             workload,
             plan,
             keys,
@@ -175,7 +184,7 @@ impl World {
                 None => self.safety_until,
                 Some(_) => self.safety_until + LIVENESS_LIMIT + Duration::from_secs(1),
             };
-            let Some(happening) = self.context.schedule.next(until) else {
+            let Some(event) = self.context.schedule.next(until) else {
                 if self.healed.is_some() {
                     return Err("nothing happens any more".to_owned());
                 }
@@ -185,19 +194,26 @@ impl World {
             if self.context.report.events > EVENTS_MAX {
                 return Err(format!("more than {EVENTS_MAX} events: it runs in circles"));
             }
-            self.happen(happening)?;
+            self.happen(event)?;
+            self.run_errands();
             if self.healed.as_ref().is_some_and(Healed::is_whole) {
                 return Ok(());
             }
         }
     }
 
-    fn judge(&self) -> Result<(), String> {
+    fn judge(&mut self) -> Result<(), String> {
         let succeeded = self.context.report.succeeded;
         if succeeded < SUCCEEDED_MIN {
             return Err(format!(
                 "it proves little: {succeeded} operations succeeded"
             ));
+        }
+        if let Some(bank) = &self.bank {
+            bank.check()?;
+            for probe in bank.take_probes() {
+                self.context.report.probe(probe);
+            }
         }
         let checked = checker::check(&self.history).map(|_| ());
         checked.map_err(|violation| match violation {
@@ -206,100 +222,60 @@ impl World {
         })
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
-        match happening {
-            Happening::Work { at, life, work } => self.work(at, life, work),
-            Happening::Deliver { letter } => {
-                let (process, context) = self.process_and_context(letter.to);
-                process.deliver(context, &letter);
-                Ok(())
+    fn happen(&mut self, event: SimEvent) -> Result<(), String> {
+        match event {
+            SimEvent::Work { at, life, work } => self.work(at, life, work)?,
+            SimEvent::Deliver { envelope } => {
+                let (host, context) = self.host_and_context(envelope.to);
+                host.deliver(context, &envelope);
             }
-            Happening::Hear {
+            SimEvent::Hear {
                 to,
                 from,
                 heartbeat,
-            } => {
-                self.hear(to, from, heartbeat);
-                Ok(())
-            }
-            Happening::Snapshot {
+            } => self.hear(to, from, heartbeat),
+            SimEvent::Snapshot {
                 from,
                 life,
                 send,
                 data,
-            } => self.on_snapshot(from, life, *send, &data),
-            Happening::Call { to, packet } => self.on_call(to, packet),
-            Happening::Answer { packet } => {
-                self.on_answer(&packet);
-                Ok(())
-            }
-            Happening::Broken {
+            } => self.on_snapshot(from, life, *send, &data)?,
+            SimEvent::Call { to, packet } => self.on_call(to, packet)?,
+            SimEvent::Answer { packet } => self.on_answer(&packet),
+            SimEvent::Broken {
                 client,
                 attempt,
                 sent,
             } => {
-                let next = self.clients[client].on_broken(self.context.now(), attempt, sent);
-                self.next(client, next);
-                Ok(())
+                self.on_broken(client, attempt, sent);
             }
-            Happening::Locate {
+            SimEvent::Locate {
                 client,
                 attempt,
                 key,
-            } => {
-                self.locate(client, attempt, &key);
-                Ok(())
-            }
-            Happening::Remind { client, attempt } => {
-                let next = self.clients[client].on_reminder(self.context.now(), attempt);
-                self.next(client, next);
-                Ok(())
-            }
-            Happening::Begin { client } => {
-                self.begin(client);
-                Ok(())
-            }
-            Happening::Fault(fault) => {
-                self.on_fault(fault);
-                Ok(())
-            }
-            Happening::Restart { at, life } => {
-                let process = self.process(at);
-                if process.life() == life && !process.is_running() {
+            } => self.locate(client, attempt, key),
+            SimEvent::Remind { client, attempt } => self.on_reminder(client, attempt),
+            SimEvent::Begin { client } => self.begin(client),
+            SimEvent::Fault { kind, fault } => self.on_fault(kind, fault),
+            SimEvent::Restart { at, life } => {
+                let host = self.host(at);
+                if host.life() == life && !host.is_running() {
                     self.context.trace(format_args!("store {at} starts"));
-                    return self.start(at);
+                    self.start(at)?;
                 }
-                Ok(())
             }
-            Happening::FreeDisk { at } => {
-                self.process(at).free_disk();
-                Ok(())
-            }
-            Happening::Relent { at } => {
-                self.process(at).relent();
-                Ok(())
-            }
-            Happening::Willing { at } => {
-                self.become_willing(at);
-                Ok(())
-            }
-            Happening::Unreachable { at, store } => self.on_unreachable(at, store),
-            Happening::Ask(asked) => self.on_question(*asked),
-            Happening::Told(told) => self.on_told(*told),
-            Happening::Knock { newcomer } => {
-                self.knock(newcomer);
-                Ok(())
-            }
-            Happening::Draw { client } => {
-                self.draw(client);
-                Ok(())
-            }
-            Happening::Found => {
-                self.go_on_founding();
-                Ok(())
-            }
-            Happening::Look => self.look(),
+            SimEvent::FreeDisk { at } => self.host(at).computer().env.set_capacity(None),
+            SimEvent::Relent { at } => drop(self.host(at).computer().env.clear_faults()),
+            SimEvent::Willing { at } => self.become_willing(at),
+            SimEvent::Unreachable { at, store } => self.on_unreachable(at, store)?,
+            SimEvent::Ask(asked) => self.on_question(*asked)?,
+            SimEvent::Told(told) => self.on_told(*told)?,
+            SimEvent::Knock { newcomer } => self.knock(newcomer),
+            SimEvent::Draw { client } => self.draw(client),
+            SimEvent::Found => self.go_on_founding(),
+            SimEvent::Look => self.look()?,
         }
+        Ok(())
     }
 
     /// The data of a snapshot arrives; its sender hears of it.
@@ -311,8 +287,8 @@ impl World {
         data: &[(bytes::Bytes, bytes::Bytes)],
     ) -> Result<(), String> {
         let (group, to) = (send.message.group, send.message.to);
-        let (process, context) = self.process_and_context(to.store);
-        let received = process.receive_snapshot(context, send, data);
+        let (host, context) = self.host_and_context(to.store);
+        let received = host.receive_snapshot(context, send, data);
         let delivered = matches!(received, Ok(true));
         context.snapshot_sent(from, life, group, to.id, delivered);
         self.settle(to.store, received.map(|_| ()))
@@ -321,11 +297,11 @@ impl World {
     /// Work of one process in one of its lives; a paused one does it later.
     fn work(&mut self, at: StoreId, life: u64, work: Work) -> Result<(), String> {
         let now = self.context.now();
-        let process = self.process(at);
-        if process.life() != life || !process.is_running() {
+        let host = self.host(at);
+        if host.life() != life || !host.is_running() {
             return Ok(());
         }
-        let paused_until = process.paused_until();
+        let paused_until = host.computer().paused_until;
         if paused_until > now {
             self.context.after(paused_until - now, at, life, work);
             return Ok(());
@@ -338,26 +314,26 @@ impl World {
     /// A heartbeat between stores; a paused one hears it later.
     fn hear(&mut self, to: StoreId, from: StoreId, heartbeat: Heartbeat) {
         let now = self.context.now();
-        let (process, context) = self.process_and_context(to);
-        let paused_until = process.paused_until();
+        let (host, context) = self.host_and_context(to);
+        let paused_until = host.computer().paused_until;
         if paused_until > now {
-            let hear = Happening::Hear {
+            let hear = SimEvent::Hear {
                 to,
                 from,
                 heartbeat,
             };
             context.schedule.after(paused_until - now, hear);
         } else {
-            process.hear(context, from, heartbeat);
+            host.hear(context, from, heartbeat);
         }
     }
 
     fn on_call(&mut self, to: StoreId, packet: Packet) -> Result<(), String> {
         let now = self.context.now();
         let store = &mut self.stores[index_of(to)];
-        let paused_until = store.host.paused_until;
+        let paused_until = store.host.computer.paused_until;
         if paused_until > now {
-            let call = Happening::Call { to, packet };
+            let call = SimEvent::Call { to, packet };
             self.context.schedule.after(paused_until - now, call);
             return Ok(());
         }
@@ -370,8 +346,8 @@ impl World {
     }
 
     fn post(&mut self, to: StoreId, event: Event) {
-        let (process, context) = self.process_and_context(to);
-        process.post(context, event);
+        let (host, context) = self.host_and_context(to);
+        host.post(context, event);
     }
 
     fn start(&mut self, at: StoreId) -> Result<(), String> {
@@ -381,29 +357,30 @@ impl World {
     }
 
     /// A machine that reached its crash point is down; it comes back later.
-    fn settle(&mut self, at: StoreId, outcome: Result<(), Trouble>) -> Result<(), String> {
+    fn settle(&mut self, at: StoreId, outcome: Result<(), HostError>) -> Result<(), String> {
+        let host = self.host(at);
         match outcome {
-            Ok(()) if self.process(at).ignores_failed_sync() => Err(format!(
+            Ok(()) if host.is_running() && host.computer().sync_has_failed() => Err(format!(
                 "D4: a sync of store {at} failed, and the process goes on"
             )),
             Ok(()) => {
-                self.let_members_leave(at);
+                self.let_leave(at);
                 Ok(())
             }
-            Err(Trouble::Violation(what)) => Err(what),
-            Err(Trouble::Crashed) => {
+            Err(HostError::Violation(what)) => Err(what),
+            Err(HostError::Crashed) => {
                 self.context.report.probe("crashed_inside_an_io");
-                let mode = self.process(at).crash_mode();
+                let mode = self.host(at).computer().crash_mode;
                 self.crash(at, mode);
                 Ok(())
             }
-            Err(Trouble::SyncFailed) => {
+            Err(HostError::SyncFailed) => {
                 self.context.report.probe("ended_after_a_failed_sync");
-                self.process(at).note_failed_sync();
+                self.host(at).computer().hurt = Some(Hurt::FailedSync);
                 self.crash(at, CrashMode::KeepAll);
                 Ok(())
             }
-            Err(Trouble::Lacking) => {
+            Err(HostError::Lacking) => {
                 self.context.report.probe("start_refused_by_the_system");
                 self.crash(at, CrashMode::KeepAll);
                 Ok(())
@@ -415,17 +392,19 @@ impl World {
         self.context
             .trace(format_args!("store {at} crashes, {mode:?}"));
         self.stop(at, mode);
-        let life = self.process(at).life();
+        let life = self.host(at).life();
         let downtime = self.plan.downtime();
-        let restart = Happening::Restart { at, life };
+        let restart = SimEvent::Restart { at, life };
         self.context.schedule.after(downtime, restart);
     }
 
     /// A process is gone, and others notice that.
     fn stop(&mut self, at: StoreId, mode: CrashMode) {
-        self.process(at).crash(mode);
+        let (process, _) = self.process_and_context(at);
+        process.end();
+        process.host().crash(mode);
         for other in self.addresses() {
-            let notice = Happening::Unreachable {
+            let notice = SimEvent::Unreachable {
                 at: other,
                 store: at,
             };
@@ -437,7 +416,8 @@ impl World {
     /// All processes that run or will again.
     fn addresses(&self) -> Vec<StoreId> {
         let members = self.living_members().map(|member| member.host.id);
-        members.chain(self.store_ids()).collect()
+        let stores = self.stores.iter().filter(|store| !store.has_left);
+        members.chain(stores.map(|store| store.host.id)).collect()
     }
 
     /// All stores.
@@ -445,8 +425,13 @@ impl World {
         self.stores.iter().map(|store| store.host.id)
     }
 
-    fn process(&mut self, at: StoreId) -> &mut dyn Process {
-        self.process_and_context(at).0
+    fn host(&mut self, at: StoreId) -> &mut dyn AnyHost {
+        self.host_and_context(at).0
+    }
+
+    fn host_and_context(&mut self, at: StoreId) -> (&mut dyn AnyHost, &mut Context) {
+        let (process, context) = self.process_and_context(at);
+        (process.host(), context)
     }
 
     fn process_and_context(&mut self, at: StoreId) -> (&mut dyn Process, &mut Context) {

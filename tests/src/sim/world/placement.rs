@@ -9,8 +9,8 @@ use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
-use super::super::happening::{Asked, Asker, Happening, Told};
-use super::super::placement::{Question, Reply, wish};
+use super::super::event::{Asked, Asker, SimEvent, Told};
+use super::super::placement::{Question, Reply, request};
 use super::{World, index_of};
 
 impl World {
@@ -28,9 +28,9 @@ impl World {
             return Ok(());
         };
         let member = &mut self.members[index];
-        let paused_until = member.host.paused_until;
+        let paused_until = member.host.computer.paused_until;
         if paused_until > now {
-            let again = Happening::Ask(Box::new(asked));
+            let again = SimEvent::Ask(Box::new(asked));
             self.context.schedule.after(paused_until - now, again);
             return Ok(());
         }
@@ -48,13 +48,13 @@ impl World {
     pub(super) fn on_told(&mut self, told: Told) -> Result<(), String> {
         if let Asker::Store { id, life } | Asker::Member { id, life } = told.to {
             let now = self.context.now();
-            let process = self.process(id);
-            if process.life() != life || !process.is_running() {
+            let host = self.host(id);
+            if host.life() != life || !host.is_running() {
                 return Ok(());
             }
-            let paused_until = process.paused_until();
+            let paused_until = host.computer().paused_until;
             if paused_until > now {
-                let again = Happening::Told(Box::new(told));
+                let again = SimEvent::Told(Box::new(told));
                 self.context.schedule.after(paused_until - now, again);
                 return Ok(());
             }
@@ -67,8 +67,9 @@ impl World {
         } = told;
         match to {
             Asker::Store { id, .. } => {
-                self.stores[index_of(id)].on_told(&mut self.context, by, call, reply);
-                Ok(())
+                let store = &mut self.stores[index_of(id)];
+                let outcome = store.on_told(&mut self.context, by, call, reply);
+                self.settle(id, outcome)
             }
             Asker::Client(client) => self.on_told_client(client, by, call, reply),
             Asker::Member { id, .. } => {
@@ -133,8 +134,12 @@ impl World {
                     physical_ms: last.physical as u64,
                     logical: last.logical as u32,
                 };
-                let invariants = &mut self.context.invariants;
-                return invariants.on_received(call, now, last, response.count);
+                let now = now.as_nanos() as u64;
+                let placement = &mut self.context.invariants.placement;
+                placement.on_received(call, now, last, response.count)?;
+                if self.is_bank(client) {
+                    self.at_bank(|bank| bank.on_timestamp(call, last.version()));
+                }
             }
             Reply::Members(response) => self.contacts[client].hear(&response),
             _ => {}
@@ -143,9 +148,9 @@ impl World {
     }
 
     /// A client asks placement who holds a key. It does not know whether it will be answered.
-    pub(super) fn ask_to_locate(&mut self, client: usize, attempt: u64, key: &str) {
+    pub(super) fn ask_to_locate(&mut self, client: usize, attempt: u64, key: Bytes) {
         let request = pdpb::GetRegionRequest {
-            region_key: Bytes::copy_from_slice(key.as_bytes()),
+            region_key: key,
             ..pdpb::GetRegionRequest::default()
         };
         self.ask_for(client, attempt, Question::Locate(request));
@@ -161,11 +166,11 @@ impl World {
         };
         self.ask_for(client, asked, Question::Timestamps(request));
         let wait = Duration::from_millis(self.context.random.between(20, 300));
-        let draw = Happening::Draw { client };
+        let draw = SimEvent::Draw { client };
         self.context.schedule.after(wait, draw);
     }
 
-    fn ask_for(&mut self, client: usize, call: u64, question: Question) {
+    pub(super) fn ask_for(&mut self, client: usize, call: u64, question: Question) {
         // One that does not answer is not asked for ever.
         if self.context.random.chance(8) {
             self.contacts[client].turn_to(None);
@@ -186,28 +191,30 @@ impl World {
     }
 
     /// Somebody at a terminal wants something done to a region.
-    pub(super) fn wish(&mut self, region: GroupId, wanted: Manual) -> bool {
+    pub(super) fn request(&mut self, region: GroupId, wanted: Manual) -> bool {
         let Some(member) = self.serving_member() else {
             return false;
         };
         self.context
-            .trace(format_args!("wish for group {region}: {wanted:?}"));
-        let question = Question::Operate(wish(region, wanted));
+            .trace(format_args!("request for group {region}: {wanted:?}"));
+        let question = Question::Operate(request(region, wanted));
         self.context.ask(Asker::Operator, member, 0, question);
         true
     }
 
     /// A connection broke.
     pub(super) fn on_unreachable(&mut self, at: StoreId, gone: StoreId) -> Result<(), String> {
-        let (process, context) = self.process_and_context(at);
-        process.on_unreachable(context, gone);
+        let (host, context) = self.host_and_context(at);
+        host.on_unreachable(context, gone);
         match (self.member_index(at), self.member_index(gone)) {
             (Some(index), None) => {
                 let outcome = self.members[index].on_stream_ended(&mut self.context, gone);
                 return self.settle(at, outcome);
             }
             (None, Some(_)) => {
-                self.stores[index_of(at)].on_member_gone(&mut self.context, gone);
+                let store = &mut self.stores[index_of(at)];
+                let outcome = store.on_member_gone(&mut self.context, gone);
+                return self.settle(at, outcome);
             }
             _ => {}
         }

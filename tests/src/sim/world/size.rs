@@ -17,8 +17,8 @@ pub(super) struct Size {
     pub(super) regions_max: usize,
     /// Ticks without a request after which groups of stores sleep.
     pub(super) hibernate_after: Option<u32>,
-    /// One read in so many does without the lease; 0: none.
-    pub(super) asks_one_in: u64,
+    /// One renewal of a lease in so many withholds it from readers; 0: none.
+    pub(super) withholds_one_in: u64,
 }
 
 impl Size {
@@ -33,7 +33,7 @@ impl Size {
                 first_regions: 1,
                 regions_max: 1,
                 hibernate_after: None,
-                asks_one_in: 20,
+                withholds_one_in: 20,
             };
         }
         let stores = match random.below(10) {
@@ -59,7 +59,7 @@ impl Size {
             first_regions,
             regions_max,
             hibernate_after,
-            asks_one_in: 4 * random.below(2),
+            withholds_one_in: 4 * random.below(2),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Leaders are moved, peers are moved, regions are split: by wishes to placement where there is
+//! Leaders are moved, peers are moved, regions are split: by requests to placement where there is
 //! one, else by the world itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,8 +67,8 @@ impl World {
         if !self.members.is_empty() && self.context.random.chance(2) {
             let stores: Vec<StoreId> = region.peers.iter().map(|peer| peer.store).collect();
             let to = self.context.random.pick(&stores).copied();
-            let wish = to.map(|to| Manual::TransferLeader { to });
-            return wish.is_some_and(|wish| self.wish(region.id, wish));
+            let request = to.map(|to| Manual::TransferLeader { to });
+            return request.is_some_and(|request| self.request(region.id, request));
         }
         self.admin(index, region.id, AdminAction::TransferLeader { to: None });
         true
@@ -84,11 +84,11 @@ impl World {
         };
         match self.members.is_empty() {
             true => self.move_a_peer_of(index, &region),
-            false => self.wish_a_move(&region),
+            false => self.request_a_move(&region),
         }
     }
 
-    fn wish_a_move(&mut self, region: &Region) -> bool {
+    fn request_a_move(&mut self, region: &Region) -> bool {
         let all: Vec<StoreId> = self.store_ids().collect();
         let is_hurt = self.is_anyone_hurt();
         let (held, free): (Vec<StoreId>, Vec<StoreId>) = all
@@ -96,16 +96,16 @@ impl World {
             .partition(|store| region.peer_on(*store).is_some());
         let from = self.context.random.pick(&held).copied();
         let to = self.context.random.pick(&free).copied();
-        let wish = match (self.context.random.below(4), from, to) {
+        let request = match (self.context.random.below(4), from, to) {
             (0 | 1, Some(from), Some(to)) => Manual::MovePeer { from, to },
             (2, _, Some(to)) => Manual::AddPeer { to },
             (_, Some(from), _) if !is_hurt => Manual::RemovePeer { from },
             _ => return false,
         };
-        if let Manual::RemovePeer { .. } = wish {
+        if let Manual::RemovePeer { .. } = request {
             self.removals.insert(region.id, region.epoch.conf_ver);
         }
-        self.wish(region.id, wish)
+        self.request(region.id, request)
     }
 
     /// The next sensible step of moving a peer: promote a learner, remove one voter too many, or
@@ -205,7 +205,7 @@ impl World {
                 self.move_a_peer_of(index, &region);
             }
             1 => {
-                self.wish_a_move(&region);
+                self.request_a_move(&region);
             }
             _ => {}
         }
@@ -275,10 +275,10 @@ impl World {
                 false => keys,
             };
             if self.context.random.chance(2) {
-                return self.wish(region.id, Manual::Split { keys });
+                return self.request(region.id, Manual::Split { keys });
             }
             let store = &mut self.stores[index];
-            store.wish_split(&mut self.context, region.clone(), keys);
+            store.request_split(region, keys);
             return true;
         }
         let ids: Vec<SplitIds> = keys

@@ -91,11 +91,10 @@ async fn transactions(pool: &Pool) -> RedisResult<()> {
     assert_eq!(sums, [5]);
     let mut apart = pipe();
     apart.atomic().incr("k021", 1).incr("k150", 1);
-    // It does not pass on what `EXEC` says.
-    let refused: RedisResult<Vec<i64>> = apart.query_async(&mut connection).await;
-    assert!(refused.is_err(), "two regions: {refused:?}");
+    let sums: Vec<i64> = apart.query_async(&mut connection).await?;
+    assert_eq!(sums, [6, 151], "keys of two regions");
     let found: Vec<Option<i64>> = connection.mget(&["k021", "k150"]).await?;
-    assert_eq!(found, [Some(5), Some(150)]);
+    assert_eq!(found, [Some(6), Some(151)]);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The standalone store under schedules of shuttle: who leads a group and who follows, upkeep and
+//! The standalone store under schedules of shuttle: who leads a group and who follows, maintenance and
 //! checkpoints that want the log for themselves, a store that is closed under its writers.
 //!
 //! `TINYKV_CASES` multiplies the number of schedules; `TINYKV_LEDGER` (an absolute path) is where a

@@ -121,7 +121,7 @@ fn body(random: &mut Prng) -> MessageBody {
             commit: LogIndex(random.next_u64()),
             round: HeartbeatRound {
                 seq: Seq(random.next_u64()),
-                promise: Duration::from_millis(500),
+                vote_hold: Duration::from_millis(500),
             },
         }),
     }
@@ -159,7 +159,7 @@ fn message(random: &mut Prng) -> PeerMessage {
         body: match random.below(10) {
             0 => PeerBody::Gone,
             1 => PeerBody::Probe,
-            2 => PeerBody::Rest(rest(random)),
+            2 => PeerBody::Hibernation(rest(random)),
             3 => PeerBody::AskedBy(peer(random)),
             4 => PeerBody::Merge(merge_word(random)),
             _ => PeerBody::Raft(Message {
@@ -205,14 +205,14 @@ fn merge_word(random: &mut Prng) -> MergeWord {
     }
 }
 
-fn rest(random: &mut Prng) -> Rest {
+fn rest(random: &mut Prng) -> HibernationMessage {
     let (term, last) = (Term(random.below(9)), LogIndex(random.below(9)));
     match random.below(5) {
-        0 => Rest::Ask { term, last },
-        1 => Rest::Agree { term, last },
-        2 => Rest::Sleep { term, last },
-        3 => Rest::Wake,
-        _ => Rest::Disown,
+        0 => HibernationMessage::Ask { term, last },
+        1 => HibernationMessage::Agree { term, last },
+        2 => HibernationMessage::Sleep { term, last },
+        3 => HibernationMessage::Wake,
+        _ => HibernationMessage::Disown,
     }
 }
 

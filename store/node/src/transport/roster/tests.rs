@@ -99,9 +99,9 @@ fn only_who_is_not_registered_is_taken_at_its_word() {
         ..hello()
     };
     let known = registered(0xb, 5);
-    assert_eq!(introduction(&said, Some(&known)), None);
-    assert_eq!(introduction(&hello(), None), None, "it said nothing");
-    let found = introduction(&said, None).expect("a destination");
+    assert_eq!(destination_of(&said, Some(&known)), None);
+    assert_eq!(destination_of(&hello(), None), None, "it said nothing");
+    let found = destination_of(&said, None).expect("a destination");
     assert_eq!(
         (
             found.address.as_str(),

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use tinykv_raft::{
-    Birth, Config, Configuration, JointExit, LogIndex, MembershipChange, MembershipStep, PeerId,
-    ReadId, Role, SnapshotFailed, Willingness,
+    Birth, Config, Configuration, JointExit, LeaderPriority, LogIndex, MembershipChange,
+    MembershipStep, PeerId, ReadId, Role, SnapshotFailed,
 };
 
 use crate::display;
@@ -352,8 +352,8 @@ impl Cluster {
             }
             "wake" => node.raft().wake(now),
             "forget-leader" => node.raft().forget_leader(),
-            "reluctant" => node.raft().set_willingness(Willingness::Reluctant),
-            "willing" => node.raft().set_willingness(Willingness::Willing),
+            "reluctant" => node.raft().set_leader_priority(LeaderPriority::Last),
+            "willing" => node.raft().set_leader_priority(LeaderPriority::Normal),
             "unreachable" => node.raft().on_unreachable(peer(args)?),
             "flush" => node.flush(),
             "compact" => {
@@ -424,7 +424,7 @@ impl Cluster {
                     write!(text, "{id} can serve reads [{}]", list.join(" "))?;
                 }
                 "promised" => {
-                    let until = node.raft().status().promised_until;
+                    let until = node.raft().status().vote_hold_until;
                     let left = until.saturating_sub(now).as_millis();
                     write!(text, "{id} is bound for {left}ms")?;
                 }

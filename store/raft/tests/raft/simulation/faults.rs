@@ -1,7 +1,7 @@
 //! What may happen to the nodes, and what operators do to them.
 
 use bytes::Bytes;
-use tinykv_raft::{Configuration, MembershipChange, MembershipStep, PeerId, Willingness};
+use tinykv_raft::{Configuration, LeaderPriority, MembershipChange, MembershipStep, PeerId};
 
 use super::world::World;
 
@@ -61,9 +61,9 @@ impl World {
         let all: Vec<PeerId> = self.nodes.keys().copied().collect();
         let other = self.random.one_of(&all).expect("there are nodes");
         let choice = self.random.below(12);
-        let willingness = self
+        let leader_priority = self
             .random
-            .pick(&[Willingness::Willing, Willingness::Reluctant]);
+            .pick(&[LeaderPriority::Normal, LeaderPriority::Last]);
         let node = self.nodes.get_mut(&id).expect("up");
         match choice {
             0 => node.raft().campaign(now),
@@ -78,7 +78,7 @@ impl World {
                 node.raft().on_unreachable(target.unwrap_or(other));
             }
             4 => node.raft().forget_leader(),
-            5 => node.raft().set_willingness(willingness),
+            5 => node.raft().set_leader_priority(leader_priority),
             7 => node.raft().wake(now),
             8 => self.sleep(),
             _ => {

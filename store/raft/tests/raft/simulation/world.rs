@@ -408,7 +408,7 @@ impl World {
         if let Err(error) = node.deliver(packet, now) {
             panic!("{text}: {error}");
         }
-        if !is_forced && before.promised_until > now {
+        if !is_forced && before.vote_hold_until > now {
             let (old, new) = (before.hard_state, node.raft().status().hard_state);
             assert_eq!(
                 old, new,
@@ -438,11 +438,11 @@ impl World {
         self.checks.commits(&mut self.nodes);
     }
 
-    /// C2: a lease never outlives the promises it rests on. Who is down keeps its promise when it
+    /// C2: a lease never outlives the vote holds it rests on. Who is down keeps its vote hold when it
     /// comes back.
     fn check_bound(&self, leader: PeerId) {
         let is_bound = |id: PeerId| match &self.nodes[&id].raft {
-            Some(raft) if id != leader => raft.status().promised_until > self.now(id),
+            Some(raft) if id != leader => raft.status().vote_hold_until > self.now(id),
             _ => true,
         };
         let raft = self.nodes[&leader].raft.as_ref().expect("it leads");

@@ -19,7 +19,7 @@ const DIFFERENCES: &str = "
 | where | here |
 | --- | --- |
 | values | strings of up to 8 MiB; a key has 1 to 65,536 bytes |
-| `MULTI`, `MSETNX`, `RENAME`, `RENAMENX`, `COPY` | carried out as one if all keys lie in one region; otherwise nothing is done, and the error begins with `CROSSSLOT`. With `--resp-multi by-region` `EXEC` carries out each region's part as one, unless keys are watched |
+| `MULTI`, `MSETNX`, `RENAME`, `RENAMENX`, `COPY` | carried out as one, wherever the keys lie. Before cluster version 4 keys of several regions are refused with `CROSSSLOT`. With `--resp-multi by-region` `EXEC` carries out each region's part as one, unless keys are watched |
 | `MULTI` | takes up to 1,024 commands with their keys, 9 MiB together, and only commands on keys, `PING` and `ECHO`; `MSETNX`, `KEYS`, `SCAN`, `RANDOMKEY`, `LCS` and `OBJECT` are refused in it |
 | `WATCH` | compares the value and its expiry: a key that has both again counts as unchanged |
 | `MSET`, `DEL`, `UNLINK`, `EXISTS`, `MGET`, `TOUCH` | over several regions one step for each region; `PARTIAL` tells that some keys were written and others not |

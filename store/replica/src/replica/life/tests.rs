@@ -41,6 +41,7 @@ struct Nothing;
 
 impl StateMachine for Nothing {
     type Reply = ();
+    type Command = ();
 
     fn ranges(region: &Region) -> Vec<KeyRange> {
         let end = match region.end.is_empty() {
@@ -57,7 +58,11 @@ impl StateMachine for Nothing {
         Bytes::from(format!("!{group}"))
     }
 
-    fn check(_: &Arc<Region>, _: &Bytes) -> Result<(), Refusal> {
+    fn decode(_: &Bytes) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn check(_: &Arc<Region>, (): &()) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -69,7 +74,7 @@ impl StateMachine for Nothing {
         &mut self,
         _: &Arc<Region>,
         _: EntryId,
-        _: &Bytes,
+        (): (),
         _: &mut ApplyContext<'_>,
     ) -> Result<(), NeedsKeys> {
         Ok(())

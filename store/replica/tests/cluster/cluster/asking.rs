@@ -80,6 +80,7 @@ impl Cluster {
                     term: None,
                     command,
                     deadline,
+                    answer_by: deadline,
                     waiter,
                 })
             }

@@ -233,6 +233,7 @@ fn from_its_proposal_on_the_source_serves_nothing_and_says_why() {
             term: None,
             command: Command::build(region.epoch, 16, write),
             deadline,
+            answer_by: deadline,
             waiter: ASKER,
         }),
         cluster.admin_event(leader, LEFT, action),
@@ -458,8 +459,11 @@ fn two_that_want_each_other_do_not_both_go() {
 fn sleeping_regions_wake_to_merge() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
-        let asleep = |store: &Store| store.shard.as_ref().map(|it| it.asleep());
-        cluster.stores.iter().all(|store| asleep(store) == Some(2))
+        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
+        cluster
+            .stores
+            .iter()
+            .all(|store| hibernating(store) == Some(2))
     });
     cluster.ask_merge(LEFT, RIGHT);
     cluster.until_merged(LEFT, RIGHT);
@@ -471,8 +475,11 @@ fn sleeping_regions_wake_to_merge() {
 fn regions_that_have_slept_for_long_merge_when_asked_again() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
-        let asleep = |store: &Store| store.shard.as_ref().map(|it| it.asleep());
-        cluster.stores.iter().all(|store| asleep(store) == Some(2))
+        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
+        cluster
+            .stores
+            .iter()
+            .all(|store| hibernating(store) == Some(2))
     });
     cluster.run_for(10_000);
     for _ in 0..2 {
@@ -621,7 +628,7 @@ fn a_source_without_a_target_learns_of_the_merge() {
         }
         cluster.until("the others merge", |it| it.figures.merged > 0);
         cluster.run_for(600);
-        let elder = cluster
+        let older = cluster
             .region_of(target)
             .peer_on(StoreId(3))
             .expect("a member");
@@ -629,7 +636,7 @@ fn a_source_without_a_target_learns_of_the_merge() {
         for change in [
             PeerChange::AddLearner(learner),
             PeerChange::Promote(learner.id),
-            PeerChange::Remove(elder.id),
+            PeerChange::Remove(older.id),
         ] {
             let epoch = cluster.region_of(target).epoch;
             let action = AdminAction::ChangePeers {

@@ -176,7 +176,7 @@ fn kind(message: &PeerMessage) -> &'static str {
         PeerBody::Gone => "gone",
         PeerBody::Probe => "probe",
         PeerBody::AskedBy(_) => "asked-by",
-        PeerBody::Rest(_) => "rest",
+        PeerBody::Hibernation(_) => "rest",
         PeerBody::Merge(MergeWord::MergeRequest { .. }) => "merge-request",
         PeerBody::Merge(MergeWord::Declined { .. }) => "declined",
         PeerBody::Merge(MergeWord::Merged { .. }) => "merged",

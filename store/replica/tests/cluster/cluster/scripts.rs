@@ -8,7 +8,7 @@
 //! M7: the second line names the promise
 //! copy append 1 -> 3 of 1        keep copies of what passes; hold, lose likewise
 //! change 1 remove 3              add N, promote N, demote N, remove N: several are a joint change
-//! await 3 buried 1               run until it is so, 20 s at most
+//! await 3 destroyed 1               run until it is so, 20 s at most
 //! replay append 1 -> 3 of 1      deliver what was kept
 //! run 300                        milliseconds
 //! expect not 3 has 1             is it so now?
@@ -27,7 +27,7 @@
 //!   fetches, installations, destructions) and `work S`.
 //! * Processes: `crash S losing` (all that is not durable), `crash S keeping N` (batches of it), `restart
 //!   S`, `pause S`, `resume S`.
-//! * Conditions, for `await`, `expect`, each with `not` before it: `S has|serves|buried|leads|has-all-of
+//! * Conditions, for `await`, `expect`, each with `not` before it: `S has|serves|destroyed|leads|has-all-of
 //!   G`, `S is voter|learner|incoming|leaving|demoting of G`, `S unsynced N` (batches at least), `G lives`,
 //!   `G led`, `held KIND A -> B of G`, `frozen|thawed|merged N` (so many so far), and of a region, `G ..` as
 //!   the newest view has it or `S sees G ..`: `over START END`, `epoch CONF_VER/VERSION`, `joint`,

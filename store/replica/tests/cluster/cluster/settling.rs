@@ -59,12 +59,12 @@ impl Cluster {
                 .collect();
             for (group, peer) in here {
                 // Whoever absorbed it and lives here, too, may yet need it.
-                let heirs = self.stores[index]
+                let successors = self.stores[index]
                     .regions
                     .keys()
                     .filter_map(|it| self.newest(*it));
-                let mut heirs = heirs.filter(|it| it.merges.has_absorbed(group));
-                if heirs.next().is_some() {
+                let mut successors = successors.filter(|it| it.merges.has_absorbed(group));
+                if successors.next().is_some() {
                     continue;
                 }
                 let is_merged = self.is_absorbed(group);

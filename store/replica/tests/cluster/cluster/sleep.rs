@@ -1,6 +1,6 @@
 //! Groups that sleep: what it costs, what wakes them, and how soon they serve again.
 
-use tinykv_raft::{GroupId, Willingness};
+use tinykv_raft::{GroupId, LeaderPriority};
 use tinykv_replica::{AdminAction, Event, PeerChange, StoreId};
 
 use super::{Cluster, STEP_MS};
@@ -10,7 +10,7 @@ const GROUPS: u64 = 6;
 
 impl Cluster {
     /// Three stores, whose groups all sleep.
-    fn asleep() -> Cluster {
+    fn hibernating() -> Cluster {
         let mut cluster = Cluster::calm(3, GROUPS, Some(10));
         cluster.until("every group leads", |cluster| {
             (1..=GROUPS).all(|group| cluster.leader_store(GroupId(group)).is_some())
@@ -21,7 +21,7 @@ impl Cluster {
 
     fn all_sleep(&self) -> bool {
         let mut stores = self.stores.iter().filter_map(|store| store.shard.as_ref());
-        stores.all(|shard| shard.asleep() == shard.groups().count())
+        stores.all(|shard| shard.hibernating() == shard.groups().count())
     }
 
     fn sleeps(&self, store: u64, group: GroupId) -> bool {
@@ -75,7 +75,7 @@ impl Cluster {
 
 #[test]
 fn idle_groups_sleep_and_say_nothing() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     cluster.pass(1_000);
     let before = cluster.figures.messages;
     cluster.pass(10_000);
@@ -95,7 +95,7 @@ fn idle_groups_sleep_and_say_nothing() {
 
 #[test]
 fn first_read_of_a_sleeping_group_takes_one_round() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     cluster.pass(5_000);
     for group in (1..=GROUPS).map(GroupId) {
         let leader = cluster.leader_store(group).expect("it sleeps in office");
@@ -114,7 +114,7 @@ fn first_read_of_a_sleeping_group_takes_one_round() {
 /// Reads in the lease pass the shard by; its shell says at each renewal that there were some.
 #[test]
 fn group_that_is_only_read_in_its_lease_stays_awake() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let (used, idle) = (GroupId(1), GroupId(2));
     let leader = |cluster: &Cluster, group| cluster.leader_store(group).expect("in office");
     for group in [used, idle] {
@@ -139,7 +139,7 @@ fn group_that_is_only_read_in_its_lease_stays_awake() {
 
 #[test]
 fn follower_that_is_asked_wakes_its_leader() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
     let follower = (1..=3).find(|store| *store != leader).expect("another");
@@ -154,7 +154,7 @@ fn follower_that_is_asked_wakes_its_leader() {
 #[test]
 fn killed_store_s_sleeping_groups_elect_in_time() {
     for is_break_seen in [true, false] {
-        let mut cluster = Cluster::asleep();
+        let mut cluster = Cluster::hibernating();
         cluster.pass(3_000);
         let (victim, led) = cluster.kill_a_leader();
         let now = cluster.now;
@@ -169,7 +169,7 @@ fn killed_store_s_sleeping_groups_elect_in_time() {
 
 #[test]
 fn restarted_store_s_groups_are_led_again() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let (victim, led) = cluster.kill_a_leader();
     let now = cluster.now;
     cluster.down_until.insert(victim, now + 100);
@@ -180,7 +180,7 @@ fn restarted_store_s_groups_are_led_again() {
 
 #[test]
 fn everything_wakes_when_all_have_crashed() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     for store in 1..=3 {
         cluster.stores[store as usize - 1].crash();
         cluster.down_until.insert(store, cluster.now + 50 * store);
@@ -193,7 +193,7 @@ fn everything_wakes_when_all_have_crashed() {
 
 #[test]
 fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
     let follower = (1..=3).find(|store| *store != leader).expect("another");
@@ -210,7 +210,7 @@ fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
 /// Every word of its removal is lost, and by the time the line is mended nobody would say another.
 #[test]
 fn who_slept_through_its_removal_is_told_before_the_others_sleep_again() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
     let other = (1..=3).find(|store| *store != leader).expect("another");
@@ -236,7 +236,7 @@ fn who_slept_through_its_removal_is_told_before_the_others_sleep_again() {
 
 #[test]
 fn cut_off_pair_of_stores_wakes_what_they_share() {
-    let mut cluster = Cluster::asleep();
+    let mut cluster = Cluster::hibernating();
     let until = cluster.now + 6_000;
     for (from, to) in [(1, 2), (2, 1)] {
         cluster.cut.insert((from, to), until);
@@ -249,8 +249,8 @@ fn cut_off_pair_of_stores_wakes_what_they_share() {
 }
 
 #[test]
-fn going_down_asleep_leaves_nobody_waiting() {
-    let mut cluster = Cluster::asleep();
+fn going_down_hibernating_leaves_nobody_waiting() {
+    let mut cluster = Cluster::hibernating();
     let leader = cluster
         .leader_store(GroupId(1))
         .expect("it sleeps in office");
@@ -264,12 +264,12 @@ fn going_down_asleep_leaves_nobody_waiting() {
 }
 
 #[test]
-fn reluctant_store_hands_over_what_it_leads_asleep() {
-    let mut cluster = Cluster::asleep();
+fn reluctant_store_hands_over_what_it_leads_hibernating() {
+    let mut cluster = Cluster::hibernating();
     let store = (1..=3).max_by_key(|store| cluster.led_by(*store).len());
     let store = store.expect("there are stores");
     let inbox = &mut cluster.stores[store as usize - 1].inbox;
-    inbox.push(Event::SetWillingness(Willingness::Reluctant));
+    inbox.push(Event::SetLeaderPriority(LeaderPriority::Last));
     cluster.until("others lead all", |cluster| {
         let others = (1..=3).filter(|other| *other != store);
         let led: usize = others.map(|other| cluster.led_by(other).len()).sum();

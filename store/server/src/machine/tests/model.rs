@@ -164,7 +164,14 @@ impl Model {
                     previous,
                 };
             }
-            Operation::Transaction(_) => unreachable!("situations test them, not sequences"),
+            Operation::Transaction(_)
+            | Operation::Percolator(_)
+            | Operation::Locking(_)
+            | Operation::RaiseSafePoint(_)
+            | Operation::DropBodies(_)
+            | Operation::Destroy { .. } => {
+                unreachable!("situations test them, not sequences")
+            }
         }
         Reply::Done
     }

@@ -57,6 +57,7 @@ impl Tree {
     fn view<T>(&self, depth: Depth, read: impl FnOnce(&View<'_>) -> T) -> T {
         let snapshot = self.lsm.snapshot();
         read(&View {
+            may_have_locks: true,
             snapshot: &snapshot,
             region: &self.region,
             now: NOW,

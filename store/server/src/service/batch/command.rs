@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use tinykv_proto::tikvpb as pb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::{errorpb, kvrpcpb};
-use tonic::metadata::MetadataMap;
+use tonic::Code;
 
-use super::super::call::{Call, execution_ms};
-use super::super::{Calls, Told, deadline};
+use super::super::call::Call;
+use super::super::{Calls, Told};
 
 /// Longest time a call that does nothing takes.
 const DELAY_MAX: Duration = Duration::from_secs(10);
@@ -18,6 +19,37 @@ impl Calls {
     /// Carries out one call; the answer has the same number. `None` for no call at all.
     pub(super) async fn carry_out(&self, asked: Asked) -> Option<Answer> {
         Some(match asked {
+            Asked::Get(request) => Answer::Get(self.respond_on_stream(request).await),
+            Asked::Scan(request) => Answer::Scan(self.respond_on_stream(request).await),
+            Asked::Prewrite(request) => Answer::Prewrite(self.respond_on_stream(request).await),
+            Asked::Commit(request) => Answer::Commit(self.respond_on_stream(request).await),
+            Asked::BatchGet(request) => Answer::BatchGet(self.respond_on_stream(request).await),
+            Asked::BatchRollback(request) => {
+                Answer::BatchRollback(self.respond_on_stream(request).await)
+            }
+            Asked::TxnHeartBeat(request) => {
+                Answer::TxnHeartBeat(self.respond_on_stream(request).await)
+            }
+            Asked::CheckTxnStatus(request) => {
+                Answer::CheckTxnStatus(self.respond_on_stream(request).await)
+            }
+            Asked::Cleanup(request) => Answer::Cleanup(self.respond_on_stream(request).await),
+            Asked::CheckSecondaryLocks(request) => {
+                Answer::CheckSecondaryLocks(self.respond_on_stream(request).await)
+            }
+            Asked::PessimisticLock(request) => {
+                Answer::PessimisticLock(self.respond_on_stream(request).await)
+            }
+            Asked::PessimisticRollback(request) => {
+                Answer::PessimisticRollback(self.respond_on_stream(request).await)
+            }
+            Asked::ScanLock(request) => Answer::ScanLock(self.respond_on_stream(request).await),
+            Asked::ResolveLock(request) => {
+                Answer::ResolveLock(self.respond_on_stream(request).await)
+            }
+            Asked::DeleteRange(request) => {
+                Answer::DeleteRange(self.respond_on_stream(request).await)
+            }
             Asked::RawGet(request) => Answer::RawGet(self.respond_on_stream(request).await),
             Asked::RawBatchGet(request) => {
                 Answer::RawBatchGet(self.respond_on_stream(request).await)
@@ -51,11 +83,20 @@ impl Calls {
 
     /// What the store cannot read at all is told as a region error: a status would end the stream for all
     /// calls on it.
-    async fn respond_on_stream<C: Call>(&self, call: C) -> C::Response {
-        // The context says how long the client waits, or nothing does.
-        let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
-        let response = self.respond(call, self.deadline(patience)).await;
-        response.unwrap_or_else(|status| {
+    ///
+    /// Boxed, so that a get does not carry and copy the state of the largest call.
+    fn respond_on_stream<C: Call>(&self, call: C) -> impl Future<Output = C::Response> {
+        Box::pin(self.answer(call)).unwrap_or_else(|status| {
+            if matches!(
+                status.code(),
+                Code::PermissionDenied | Code::Unauthenticated
+            ) {
+                // Clients would repeat the call after a region error.
+                return C::Response::from(Told {
+                    region_error: None,
+                    text: status.message().to_owned(),
+                });
+            }
             C::Response::from(Told {
                 region_error: Some(errorpb::Error {
                     message: status.message().to_owned(),
@@ -69,7 +110,7 @@ impl Calls {
 
 /// What a call that is not served is told. It is no region error: clients repeat calls that fail with one they
 /// do not know.
-const UNSERVED: &str = "this store serves raw calls; transactions and coprocessors are not served";
+const UNSERVED: &str = "this store serves raw calls and transactions; this call is not served";
 
 /// The answer to a call that is not served, of the same number.
 fn unserved(asked: &Asked) -> Option<Answer> {
@@ -91,26 +132,11 @@ fn unserved(asked: &Asked) -> Option<Answer> {
         error: UNSERVED.to_owned(),
     };
     Some(match asked {
-        Asked::Get(_) => Answer::Get(error),
-        Asked::Scan(_) => Answer::Scan(pairs()),
-        Asked::Prewrite(_) => Answer::Prewrite(error),
-        Asked::Commit(_) => Answer::Commit(error),
         Asked::Import(_) => Answer::Import(text()),
-        Asked::Cleanup(_) => Answer::Cleanup(error),
-        Asked::BatchGet(_) => Answer::BatchGet(pairs()),
-        Asked::BatchRollback(_) => Answer::BatchRollback(error),
-        Asked::ScanLock(_) => Answer::ScanLock(error),
-        Asked::ResolveLock(_) => Answer::ResolveLock(error),
         Asked::Gc(_) => Answer::Gc(error),
-        Asked::DeleteRange(_) => Answer::DeleteRange(text()),
         Asked::Coprocessor(_) => Answer::Coprocessor(pb::UnservedCoprocessorResponse {
             other_error: UNSERVED.to_owned(),
         }),
-        Asked::PessimisticLock(_) => Answer::PessimisticLock(error),
-        Asked::PessimisticRollback(_) => Answer::PessimisticRollback(error),
-        Asked::CheckTxnStatus(_) => Answer::CheckTxnStatus(error),
-        Asked::TxnHeartBeat(_) => Answer::TxnHeartBeat(error),
-        Asked::CheckSecondaryLocks(_) => Answer::CheckSecondaryLocks(error),
         Asked::RawCoprocessor(_) => Answer::RawCoprocessor(text()),
         Asked::FlashbackToVersion(_) => Answer::FlashbackToVersion(text()),
         Asked::PrepareFlashbackToVersion(_) => Answer::PrepareFlashbackToVersion(text()),
@@ -124,7 +150,22 @@ fn unserved(asked: &Asked) -> Option<Answer> {
             error: None,
         }),
         Asked::BroadcastTxnStatus(_) => Answer::BroadcastTxnStatus(error),
-        Asked::RawGet(_)
+        Asked::Get(_)
+        | Asked::Scan(_)
+        | Asked::Prewrite(_)
+        | Asked::Commit(_)
+        | Asked::BatchGet(_)
+        | Asked::BatchRollback(_)
+        | Asked::TxnHeartBeat(_)
+        | Asked::CheckTxnStatus(_)
+        | Asked::Cleanup(_)
+        | Asked::CheckSecondaryLocks(_)
+        | Asked::PessimisticLock(_)
+        | Asked::PessimisticRollback(_)
+        | Asked::ScanLock(_)
+        | Asked::ResolveLock(_)
+        | Asked::DeleteRange(_)
+        | Asked::RawGet(_)
         | Asked::RawBatchGet(_)
         | Asked::RawPut(_)
         | Asked::RawBatchPut(_)

@@ -18,7 +18,7 @@ impl Cluster {
                 shard.is_some_and(|shard| shard.peer(group(id)).is_some())
             }
             [at, "serves", id] => store(at).regions.contains_key(&group(id)),
-            [at, "buried", id] => store(at).dead.iter().any(|dead| dead.0 == group(id)),
+            [at, "destroyed", id] => store(at).dead.iter().any(|dead| dead.0 == group(id)),
             [at, "is", role, "of", id] => {
                 let region = self.newest(group(id));
                 let peer = region.and_then(|it| it.region.peer_on(StoreId(number(at))));

@@ -22,10 +22,10 @@ impl Cluster {
         match words[..] {
             ["stores", count] => self.add_stores(number(count), 1 << 20),
             ["stores", count, "short-logs"] => self.add_stores(number(count), 200),
-            ["group", id, "on", ref homes @ ..] => {
-                let homes: Vec<u64> = homes.iter().map(|it| number(it)).collect();
+            ["group", id, "on", ref stores @ ..] => {
+                let stores: Vec<u64> = stores.iter().map(|it| number(it)).collect();
                 self.founded = self.founded.max(number(id));
-                self.found_group_on(group(id), &homes);
+                self.found_group_on(group(id), &stores);
             }
             ["lead", id, "on", store] => self.make_leader(group(id), number(store)),
             ["put", key] => {

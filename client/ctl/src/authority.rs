@@ -1,0 +1,179 @@
+//! A certificate authority in a directory: `ca.crt` and `ca.key`, and `NAME.crt` and `NAME.key` of each holder.
+//!
+//! The first certificate in `ca.crt` is the one that issues. Others follow it while it is rotated.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
+};
+use tinykv_access::Policy;
+use tinykv_tls::{PROCESS_UNIT, Tls};
+
+use crate::command::Failure;
+use crate::private::{self, Readers};
+
+/// The name of the authority's own files.
+pub(crate) const CA: &str = "ca";
+/// The names of the certificates that `cert init --host` issues.
+pub(crate) const PROCESS: &str = "process";
+pub(crate) const ADMIN: &str = "admin";
+
+/// Days of a certificate's validity by default, and of an authority's.
+pub(crate) const DAYS: u16 = 730;
+const AUTHORITY_DAYS: u16 = 3650;
+/// Validity begins so much earlier, for machines whose clocks are behind.
+const CLOCK_SLACK: Duration = Duration::from_hours(1);
+const PEM_END: &str = "-----END CERTIFICATE-----";
+
+/// The directory of an authority.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Authority<'a>(pub(crate) &'a Path);
+
+impl Authority<'_> {
+    pub(crate) fn certificate(self, name: &str) -> PathBuf {
+        self.0.join(format!("{name}.crt"))
+    }
+
+    pub(crate) fn key(self, name: &str) -> PathBuf {
+        self.0.join(format!("{name}.key"))
+    }
+
+    pub(crate) fn has(self, name: &str) -> bool {
+        self.certificate(name).exists() || self.key(name).exists()
+    }
+
+    /// Loads a holder's files, which checks that they fit together.
+    pub(crate) fn tls(self, name: &str) -> Result<Tls, Failure> {
+        Ok(Tls::with_certificate(
+            self.certificate(CA),
+            self.certificate(name),
+            self.key(name),
+        )?)
+    }
+
+    /// Makes a new authority. The certificates in `former` stay trusted beside it.
+    pub(crate) fn create(self, former: &str) -> Result<(), Failure> {
+        let name = format!(
+            "TinyKV authority {:08x}",
+            u32::from_le_bytes(private::random())
+        );
+        let mut params = params(&name, &[], AUTHORITY_DAYS)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = new_key()?;
+        self.save(CA, &(params.self_signed(&key)?.pem() + former), &key)
+    }
+
+    /// Issues a user's certificate or, with hosts, that of a process.
+    pub(crate) fn issue(self, name: &str, hosts: &[String], days: u16) -> Result<(), Failure> {
+        let mut params = params(name, hosts, days)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if !hosts.is_empty() {
+            params
+                .distinguished_name
+                .push(DnType::OrganizationalUnitName, PROCESS_UNIT);
+            params
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        let issuer = Issuer::from_ca_cert_pem(
+            &self.issuing()?,
+            KeyPair::from_pem(&private::read(&self.key(CA))?)?,
+        )?;
+        let key = new_key()?;
+        self.save(name, &params.signed_by(&key, &issuer)?.pem(), &key)?;
+        self.tls(name).map(drop)
+    }
+
+    /// Stops trusting all authorities but the one that issues.
+    pub(crate) fn retire(self) -> Result<(), Failure> {
+        private::write(&self.certificate(CA), &self.issuing()?, Readers::All)
+    }
+
+    /// All trusted certificates, in PEM format.
+    pub(crate) fn trusted(self) -> Result<String, Failure> {
+        let path = self.certificate(CA);
+        std::fs::read_to_string(&path).map_err(|error| {
+            Failure::Refused(format!(
+                "cannot read {}: {error}; make an authority with `tinykv-ctl cert init`, or name it with --dir",
+                path.display()
+            ))
+        })
+    }
+
+    fn issuing(self) -> Result<String, Failure> {
+        let all = self.trusted()?;
+        Ok(format!(
+            "{}\n",
+            all.split_inclusive(PEM_END).next().unwrap_or_default()
+        ))
+    }
+
+    fn save(self, name: &str, certificate: &str, key: &KeyPair) -> Result<(), Failure> {
+        private::write(&self.key(name), &key.serialize_pem(), Readers::Owner)?;
+        private::write(&self.certificate(name), certificate, Readers::All)
+    }
+}
+
+/// P-256: every client knows it, and its handshakes cost a fraction of those of P-384.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
+/// Reads the name of a certificate.
+pub(crate) fn name(text: &str) -> Result<String, String> {
+    match Policy::is_name(text) && !text.eq_ignore_ascii_case(CA) {
+        true => Ok(text.to_owned()),
+        false => {
+            Err("give 1 to 64 letters, digits, spaces and . _ - @, other than `ca`".to_owned())
+        }
+    }
+}
+
+/// Reads a host of a certificate.
+pub(crate) fn host(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+    };
+    match text.parse::<IpAddr>().is_ok()
+        || text
+            .strip_prefix("*.")
+            .unwrap_or(text)
+            .split('.')
+            .all(is_label)
+    {
+        true => Ok(text.to_owned()),
+        false => Err("give a host name or an IP address, without a port".to_owned()),
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "certificates are dated by the system's clock"
+)]
+fn params(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, Failure> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = (SystemTime::now() - CLOCK_SLACK).into();
+    params.not_after = (SystemTime::now() + Duration::from_hours(24 * u64::from(days))).into();
+    Ok(params)
+}
+
+impl From<rcgen::Error> for Failure {
+    fn from(error: rcgen::Error) -> Failure {
+        Failure::Refused(format!(
+            "cannot make the certificate ({error}): check ca.crt and ca.key"
+        ))
+    }
+}

@@ -1,0 +1,71 @@
+//! `txn gc`: the safe point, and the holds on it.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde_json::json;
+use tinykv_client::{Timestamp, TransactionClient};
+
+use super::{Failure, Global, time};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Gc {
+    /// Keep the present readable under this name, and print its timestamp for --at
+    #[arg(long, value_name = "NAME", requires = "time")]
+    hold: Option<String>,
+    /// How long the hold lasts, like 30m or 1h
+    #[arg(long = "for", value_name = "TIME", value_parser = time, requires = "hold")]
+    time: Option<Duration>,
+    /// End a hold before its time
+    #[arg(long, value_name = "NAME", conflicts_with = "hold")]
+    release: Option<String>,
+}
+
+impl Gc {
+    pub(super) async fn run(
+        self,
+        global: &Global,
+        client: &TransactionClient,
+    ) -> Result<(), Failure> {
+        if let Some((name, time)) = self.hold.zip(self.time) {
+            let at = client.now().await?;
+            client.hold(&name, at, time).await?;
+            global.answer(&json!({ "at": at.0 }), &at.to_string());
+            return Ok(());
+        }
+        let history = client.history().await?;
+        if let Some(name) = self.release {
+            if history.holds.iter().all(|hold| hold.name != name) {
+                return Err(Failure::Refused(format!(
+                    "there is no hold {name:?}; `txn gc` lists the holds"
+                )));
+            }
+            client.release(&name).await?;
+            global.answer(&json!({ "released": true }), "OK");
+            return Ok(());
+        }
+        let (safe_point, cleared) = (history.safe_point, history.cleared);
+        let mut text = format!(
+            "safe point: {}\ncleared: {}",
+            shown(safe_point),
+            shown(cleared)
+        );
+        let mut holds = Vec::new();
+        for hold in history.holds {
+            let seconds = hold.left.as_secs();
+            let left = humantime::format_duration(Duration::from_secs(seconds));
+            text += &format!("\nhold {:?}: {}, for {left}", hold.name, shown(hold.at));
+            holds.push(json!({ "name": hold.name, "at": hold.at.0, "left_seconds": seconds }));
+        }
+        let all = json!({ "safe_point": safe_point.0, "cleared": cleared.0, "holds": holds });
+        global.answer(&all, &text);
+        Ok(())
+    }
+}
+
+fn shown(at: Timestamp) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(at.unix_ms());
+    match at.0 {
+        0 => "none".to_owned(),
+        _ => format!("{at} ({})", humantime::format_rfc3339_seconds(time)),
+    }
+}

@@ -1,0 +1,62 @@
+//! The certificates of `playground --tls`.
+
+use std::path::{Path, PathBuf};
+
+use tinykv_client::Credentials;
+
+use super::layout::Planned;
+use crate::authority::{ADMIN, Authority, CA, DAYS, PROCESS};
+use crate::command::Failure;
+
+/// The flags of TinyKV's programs for authority, certificate and key.
+pub(super) const FLAGS: [&str; 3] = ["--tls-ca", "--tls-cert", "--tls-key"];
+
+pub(crate) struct Certificates {
+    pub(super) dir: PathBuf,
+    /// The playground's own identity, which needs no user.
+    pub(super) process: Credentials,
+}
+
+impl Certificates {
+    /// Issues certificates, by the authority of an earlier start if there is one, and gives them to the processes.
+    pub(super) fn provide(
+        data_dir: &Path,
+        planned: &mut [Planned],
+    ) -> Result<Certificates, Failure> {
+        let dir = data_dir.join("certs");
+        let authority = Authority(&dir);
+        if !authority.has(CA) {
+            authority.create("")?;
+        }
+        authority.issue(
+            PROCESS,
+            &["127.0.0.1", "localhost"].map(str::to_owned),
+            DAYS,
+        )?;
+        authority.issue(ADMIN, &[], DAYS)?;
+        let certificates = Certificates {
+            process: Credentials::certificate(authority.tls(PROCESS)?),
+            dir,
+        };
+        for process in planned {
+            process
+                .arguments
+                .extend(certificates.arguments(FLAGS, PROCESS));
+        }
+        Ok(certificates)
+    }
+
+    /// Each flag followed by its file.
+    pub(super) fn arguments(&self, flags: [&str; 3], name: &str) -> Vec<String> {
+        let authority = Authority(&self.dir);
+        let files = [
+            authority.certificate(CA),
+            authority.certificate(name),
+            authority.key(name),
+        ];
+        let pairs = flags.into_iter().zip(files);
+        pairs
+            .flat_map(|(flag, file)| [flag.to_owned(), file.display().to_string()])
+            .collect()
+    }
+}

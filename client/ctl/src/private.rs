@@ -1,0 +1,53 @@
+//! Secrets on this machine: random bytes, and files that only their owner reads.
+
+use std::fs::{DirBuilder, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::Path;
+
+use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::command::Failure;
+
+/// Who may read a file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Readers {
+    Owner = 0o600,
+    All = 0o644,
+}
+
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .expect("the system gives random bytes");
+    bytes
+}
+
+/// Replaces a file as a whole and durably. A missing directory is made for the owner alone.
+pub(crate) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), Failure> {
+    let replace = || -> io::Result<()> {
+        let path = std::path::absolute(path)?;
+        let dir = path.parent().unwrap_or(&path);
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file()
+            .set_permissions(Permissions::from_mode(readers as u32))?;
+        file.as_file().sync_all()?;
+        file.persist(&path)?;
+        File::open(dir)?.sync_all()
+    };
+    replace().map_err(|error| Failure::Refused(format!("cannot write {}: {error}", path.display())))
+}
+
+/// The text of a file that other users cannot read.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    String::from_utf8(tinykv_tls::read_private(path)?)
+        .map_err(|_| Failure::Refused(format!("{} is not UTF-8: save it so", path.display())))
+}
+
+/// A secret without the line end that an editor or `echo` adds.
+pub(crate) fn without_line_end(text: &str) -> String {
+    text.trim_end_matches(['\r', '\n']).to_owned()
+}

@@ -1,0 +1,232 @@
+//! How `tinykv-ctl` reaches a cluster and shows who it is: by flags, the environment and a saved profile.
+//!
+//! A profile is a JSON file in `~/.config/tinykv/profiles`. No flag takes a secret, because the arguments of a
+//! process are visible to all users.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use tinykv_access::Policy;
+use tinykv_client::{Credentials, Tls};
+
+use crate::command::Failure;
+use crate::private::{self, Readers};
+use crate::status::address_in;
+
+/// The profile that is used when neither a profile nor addresses are given.
+pub(crate) const DEFAULT: &str = "default";
+const PLACEMENT_DEFAULT: &str = "127.0.0.1:2379";
+
+/// Flags about TLS and identity.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct ProfileArgs {
+    /// Saved addresses and identity [default: the profile with an address of -u, or else `default`]
+    #[arg(long, value_name = "NAME", env = "TINYKV_PROFILE", value_parser = name, global = true)]
+    #[arg(help_heading = "Security")]
+    profile: Option<String>,
+    /// Certificate of the cluster's authority; turns TLS on
+    #[arg(long, value_name = "FILE", env = "TINYKV_TLS_CA", global = true)]
+    #[arg(help_heading = "Security")]
+    tls_ca: Option<PathBuf>,
+    /// Your certificate
+    #[arg(long, value_name = "FILE", env = "TINYKV_TLS_CERT", global = true)]
+    #[arg(help_heading = "Security")]
+    tls_cert: Option<PathBuf>,
+    /// Private key of your certificate
+    #[arg(long, value_name = "FILE", env = "TINYKV_TLS_KEY", global = true)]
+    #[arg(help_heading = "Security")]
+    tls_key: Option<PathBuf>,
+    /// Log in as this user, with the password in --password-file, in TINYKV_PASSWORD, or typed
+    #[arg(long, value_name = "NAME", env = "TINYKV_USER", global = true)]
+    #[arg(help_heading = "Security")]
+    user: Option<String>,
+    /// File with the password of --user
+    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(help_heading = "Security")]
+    password_file: Option<PathBuf>,
+    /// File with a token to log in with [default: the token in TINYKV_TOKEN]
+    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(help_heading = "Security")]
+    token_file: Option<PathBuf>,
+}
+
+/// The addresses of one cluster, and an identity in it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Profile {
+    pub(crate) placement: Vec<String>,
+    tls_ca: Option<PathBuf>,
+    tls_cert: Option<PathBuf>,
+    tls_key: Option<PathBuf>,
+    user: Option<String>,
+    password: Option<String>,
+    token: Option<String>,
+}
+
+impl ProfileArgs {
+    /// The profile that applies, with flags and environment over it. An identity replaces the profile's whole.
+    pub(crate) fn resolve(&self, placement: &[String]) -> Result<Profile, Failure> {
+        let saved = self.saved(placement)?;
+        let secret = |file: &Option<PathBuf>, variable| match file {
+            Some(file) => private::read(file).map(|text| Some(private::without_line_end(&text))),
+            None => Ok(env::var(variable).ok()),
+        };
+        let absolute = |path: &Option<PathBuf>| {
+            path.as_ref()
+                .map(|it| std::path::absolute(it).unwrap_or(it.clone()))
+        };
+        let given = Profile {
+            placement: saved.placement.clone(),
+            tls_ca: saved.tls_ca.clone(),
+            tls_cert: absolute(&self.tls_cert),
+            tls_key: absolute(&self.tls_key),
+            user: self.user.clone(),
+            password: None,
+            token: secret(&self.token_file, "TINYKV_TOKEN")?,
+        };
+        let has_identity = given.tls_cert.is_some()
+            || given.tls_key.is_some()
+            || given.user.is_some()
+            || given.token.is_some();
+        let mut profile = if has_identity { given } else { saved };
+        profile.tls_ca = absolute(&self.tls_ca).or(profile.tls_ca);
+        if !placement.is_empty() {
+            profile.placement = placement.to_vec();
+        } else if profile.placement.is_empty() {
+            profile.placement = vec![PLACEMENT_DEFAULT.to_owned()];
+        }
+        if let Some(user) = &profile.user {
+            let known = secret(&self.password_file, "TINYKV_PASSWORD")?.or(profile.password);
+            let password = known.map_or_else(
+                || rpassword::prompt_password(format!("Password of {user}: ")),
+                Ok,
+            );
+            let missing = |_| {
+                refused("--user needs a password: give --password-file, or set TINYKV_PASSWORD")
+            };
+            profile.password = Some(password.map_err(missing)?);
+        }
+        Ok(profile)
+    }
+
+    fn saved(&self, placement: &[String]) -> Result<Profile, Failure> {
+        let mut all = Profile::all()?;
+        if let Some(name) = &self.profile {
+            return all.remove(name).ok_or_else(|| unknown(name));
+        }
+        let is_given = |member: &String| {
+            placement
+                .iter()
+                .any(|it| address_in(it) == address_in(member))
+        };
+        let default = all.remove(DEFAULT);
+        let found = match placement {
+            [] => default,
+            _ => default
+                .into_iter()
+                .chain(all.into_values())
+                .find(|it| it.placement.iter().any(is_given)),
+        };
+        Ok(found.unwrap_or_default())
+    }
+}
+
+impl Profile {
+    /// All saved profiles by name.
+    pub(crate) fn all() -> Result<BTreeMap<String, Profile>, Failure> {
+        let entries = directory().ok().and_then(|dir| dir.read_dir().ok());
+        let named = entries.into_iter().flatten().flatten().filter_map(|entry| {
+            Some((
+                entry
+                    .file_name()
+                    .to_str()?
+                    .strip_suffix(".json")?
+                    .to_owned(),
+                entry.path(),
+            ))
+        });
+        let read = |(name, path): (String, PathBuf)| {
+            let profile = serde_json::from_str(&private::read(&path)?);
+            let damaged = |_| refused(&format!("{} is no profile: remove it", path.display()));
+            Ok((name, profile.map_err(damaged)?))
+        };
+        named.map(read).collect()
+    }
+
+    /// Saves it, and returns where.
+    pub(crate) fn save(&self, name: &str) -> Result<PathBuf, Failure> {
+        let path = directory()?.join(format!("{name}.json"));
+        let text =
+            serde_json::to_string_pretty(self).map_err(|error| refused(&error.to_string()))?;
+        private::write(&path, &text, Readers::Owner).map(|()| path)
+    }
+
+    pub(crate) fn remove(name: &str) -> Result<(), Failure> {
+        let path = directory()?.join(format!("{name}.json"));
+        std::fs::remove_file(&path).map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => unknown(name),
+            _ => refused(&format!("cannot remove {}: {error}", path.display())),
+        })
+    }
+
+    /// Its identity for people, without the secret.
+    pub(crate) fn identity(&self) -> String {
+        match (&self.user, &self.token, &self.tls_cert) {
+            (Some(user), ..) => format!("password of {user}"),
+            (_, Some(_), _) => "token".to_owned(),
+            (.., Some(certificate)) => certificate.display().to_string(),
+            _ => "none".to_owned(),
+        }
+    }
+
+    pub(crate) fn credentials(&self) -> Result<Credentials, Failure> {
+        let tls = match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
+            (None, None, None) if self.user.is_none() && self.token.is_none() => {
+                return Ok(Credentials::default());
+            }
+            (None, ..) => return Err(refused("an identity is shown only over TLS: give --tls-ca")),
+            (Some(authority), None, None) => Tls::new(authority)?,
+            (Some(authority), Some(certificate), Some(key)) => {
+                Tls::with_certificate(authority, certificate, key)?
+            }
+            _ => return Err(refused("give both --tls-cert and --tls-key, or neither")),
+        };
+        Ok(
+            match (self.user.as_ref().zip(self.password.as_ref()), &self.token) {
+                (Some((user, password)), _) => Credentials::password(tls, user, password),
+                (None, Some(token)) => Credentials::token(tls, token)?,
+                (None, None) => Credentials::certificate(tls),
+            },
+        )
+    }
+}
+
+/// Reads the name of a profile.
+pub(crate) fn name(text: &str) -> Result<String, String> {
+    match Policy::is_name(text) {
+        true => Ok(text.to_owned()),
+        false => Err("give 1 to 64 letters, digits, spaces and . _ - @".to_owned()),
+    }
+}
+
+fn directory() -> Result<PathBuf, Failure> {
+    let chosen = env::var_os("XDG_CONFIG_HOME")
+        .map(PathBuf::from)
+        .filter(|it| it.is_absolute());
+    let config = chosen.or_else(|| Some(env::home_dir()?.join(".config")));
+    Ok(config
+        .ok_or_else(|| refused("there is no home directory: set XDG_CONFIG_HOME"))?
+        .join("tinykv/profiles"))
+}
+
+fn unknown(name: &str) -> Failure {
+    refused(&format!(
+        "there is no profile {name}: `tinykv-ctl profile list` shows those there are"
+    ))
+}
+
+fn refused(sentence: &str) -> Failure {
+    Failure::Refused(sentence.to_owned())
+}

@@ -1,0 +1,93 @@
+//! Calls of a store to the leaders of other regions. It makes them to find out what became of a transaction whose
+//! client has died, to carry that out, and to coordinate a transaction on raw keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_keys::Asker;
+use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
+use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
+
+use crate::Credentials;
+use crate::routing::Point;
+use crate::shell::{Driver, Rpc};
+
+/// See the module.
+#[derive(Debug)]
+pub struct LeaderCalls {
+    driver: Driver,
+    /// Raw keys have routes of their own.
+    raw: Driver,
+}
+
+impl LeaderCalls {
+    /// Calls in the cluster whose placement driver has these members.
+    pub fn new(placements: &[String], credentials: &Credentials) -> LeaderCalls {
+        LeaderCalls {
+            driver: Driver::new(placements, Asker::Encoded, None, credentials.clone()),
+            raw: Driver::new(placements, Asker::Raw, None, credentials.clone()),
+        }
+    }
+
+    /// The answer of the leader of a transactional key, wherever that is. `None`: there was none in time.
+    pub async fn call(&self, key: Bytes, asked: Asked, patience: Duration) -> Option<Answer> {
+        match asked {
+            Asked::CheckTxnStatus(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::CheckTxnStatus)
+            }
+            Asked::CheckSecondaryLocks(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::CheckSecondaryLocks)
+            }
+            Asked::ResolveLock(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::ResolveLock)
+            }
+            Asked::BatchRollback(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::BatchRollback)
+            }
+            Asked::ScanLock(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::ScanLock)
+            }
+            Asked::DeleteRange(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::DeleteRange)
+            }
+            Asked::PessimisticRollback(request) => {
+                let answer = self.ask(key, request, patience).await;
+                answer.map(Answer::PessimisticRollback)
+            }
+            // Stores make no other calls.
+            _ => None,
+        }
+    }
+
+    /// The same for the leader of a raw key.
+    pub async fn call_raw(
+        &self,
+        key: Bytes,
+        request: RawLockingRequest,
+        patience: Duration,
+    ) -> Option<RawLockingResponse> {
+        let deadline = self.raw.clock.now() + patience;
+        let called = self.raw.call(Point::At(key), deadline, |_| request.clone());
+        called.await.ok().map(|(response, _)| response)
+    }
+
+    async fn ask<R: Rpc + Clone>(
+        &self,
+        key: Bytes,
+        request: R,
+        patience: Duration,
+    ) -> Option<R::Response> {
+        let deadline = self.driver.clock.now() + patience;
+        let called = self
+            .driver
+            .call(Point::At(key), deadline, |_| request.clone());
+        called.await.ok().map(|(response, _)| response)
+    }
+}

@@ -1,0 +1,171 @@
+//! What all transactions of a client share: the way to the stores, timestamps, the keyspace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tinykv_keys::{Asker, KeyspaceMode, keyspace_prefix};
+use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
+use tinykv_proto::kvrpcpb;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use super::timestamps::Timestamps;
+use super::{Timestamp, TransactionError, TransactionOptions};
+use crate::error::{Error, Reason};
+use crate::routing::Point;
+use crate::shell::Driver;
+
+/// What all transactions of a client share.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) driver: Driver,
+    timestamps: Timestamps,
+    keyspace: Keyspace,
+    /// How long a call may take.
+    limit: Duration,
+    runtime: Handle,
+    /// What goes on after a call has returned.
+    background: Mutex<JoinSet<()>>,
+}
+
+/// Where the keys of a client stand among all keys.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Keyspace {
+    /// What all of them begin with; empty without a keyspace.
+    prefix: Bytes,
+}
+
+impl Cluster {
+    /// Asks placement for the keyspace, if one is wanted, and for a first region.
+    pub(crate) async fn connect(
+        placements: &[String],
+        options: TransactionOptions,
+    ) -> Result<Arc<Cluster>, TransactionError> {
+        let driver = Driver::new(placements, Asker::Encoded, None, options.credentials);
+        let deadline = driver.clock.now() + options.deadline;
+        let keyspace = match options.keyspace {
+            Some(name) => Keyspace::load(&driver, name, deadline).await?,
+            None => Keyspace::default(),
+        };
+        driver.locate(Point::At(Bytes::new()), deadline).await?;
+        Ok(Arc::new(Cluster {
+            driver,
+            timestamps: Timestamps::default(),
+            keyspace,
+            limit: options.deadline,
+            runtime: Handle::current(),
+            background: Mutex::default(),
+        }))
+    }
+
+    /// When a call that begins now has to be over.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.driver.clock.now() + self.limit
+    }
+
+    /// A timestamp later than every one that was given out before this call.
+    pub(crate) async fn now(&self, deadline: Duration) -> Result<Timestamp, Error> {
+        self.timestamps.draw(&self.driver, deadline).await
+    }
+
+    /// Makes sure that what is committed from now on is committed later than this.
+    pub(crate) async fn pass(&self, at: Timestamp, deadline: Duration) -> Result<(), Error> {
+        if self.timestamps.latest() < at {
+            self.now(deadline).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// Lets something go on after its caller has returned. It ends with the runtime.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut background = self.background.lock();
+        while background.try_join_next().is_some() {}
+        background.spawn_on(work, &self.runtime);
+    }
+
+    /// Waits for all that was let go on.
+    pub(crate) async fn settle(&self) {
+        let mut background = std::mem::take(&mut *self.background.lock());
+        while background.join_next().await.is_some() {}
+    }
+}
+
+impl Keyspace {
+    async fn load(
+        driver: &Driver,
+        name: String,
+        deadline: Duration,
+    ) -> Result<Keyspace, TransactionError> {
+        let request = LoadKeyspaceRequest {
+            name: name.clone(),
+            ..LoadKeyspaceRequest::default()
+        };
+        let id = match driver.ask_placement(request, deadline).await {
+            Ok(answer) => answer.keyspace.map(|keyspace| keyspace.id),
+            Err(Error::DefinitelyNot {
+                reason: Reason::Unknown { .. },
+                ..
+            }) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let prefix = id.and_then(|id| keyspace_prefix(KeyspaceMode::Transactional, id));
+        let prefix = prefix.ok_or(TransactionError::NoKeyspace { name })?;
+        Ok(Keyspace {
+            prefix: Bytes::copy_from_slice(&prefix),
+        })
+    }
+
+    /// A key as stores know it.
+    pub(crate) fn stored(&self, key: &Bytes) -> Bytes {
+        match self.prefix.is_empty() {
+            true => key.clone(),
+            false => Bytes::from([&self.prefix[..], key].concat()),
+        }
+    }
+
+    /// The end of a range as stores know it; empty: there is none.
+    pub(crate) fn stored_end(&self, end: &Bytes) -> Bytes {
+        match end.is_empty() {
+            true => crate::range::prefix_end(&self.prefix),
+            false => self.stored(end),
+        }
+    }
+
+    /// A stored key as the program knows it.
+    pub(crate) fn own(&self, key: &Bytes) -> Bytes {
+        match key.starts_with(&self.prefix) {
+            true => key.slice(self.prefix.len()..),
+            false => key.clone(),
+        }
+    }
+
+    /// An error with the keys as the program knows them.
+    pub(crate) fn own_error(&self, mut error: TransactionError) -> TransactionError {
+        if let TransactionError::WriteConflict { key }
+        | TransactionError::Locked { key, .. }
+        | TransactionError::Deadlock { key }
+        | TransactionError::AlreadyExists { key } = &mut error
+        {
+            *key = self.own(key);
+        }
+        error
+    }
+
+    /// What a request has to say about its keys.
+    pub(crate) fn context(&self) -> kvrpcpb::Context {
+        let api_version = match self.prefix.is_empty() {
+            true => kvrpcpb::ApiVersion::V1,
+            false => kvrpcpb::ApiVersion::V2,
+        };
+        kvrpcpb::Context {
+            api_version: api_version.into(),
+            ..kvrpcpb::Context::default()
+        }
+    }
+}

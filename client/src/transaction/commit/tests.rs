@@ -1,0 +1,133 @@
+use super::*;
+
+mod histories;
+mod model;
+
+fn timestamp(unix_ms: u64) -> Timestamp {
+    Timestamp::from_parts(unix_ms, 0)
+}
+
+fn lost() -> TransactionError {
+    let cause = "cable".to_owned();
+    Error::before(Reason::StoreUnreachable { cause }).into()
+}
+
+/// A commit whose primary key is about to be committed.
+fn locked() -> Commit {
+    let mut commit = Commit::new();
+    commit.on_locked(Vec::new());
+    assert!(matches!(commit.step(), Step::Draw));
+    commit.on_drawn(timestamp(9));
+    assert!(matches!(commit.step(), Step::Commit(at) if at == timestamp(9)));
+    commit
+}
+
+#[test]
+fn the_primary_key_decides() {
+    let mut commit = locked();
+    commit.on_answer(Ok(timestamp(9)));
+    assert!(matches!(commit.step(), Step::Committed(at) if at == timestamp(9)));
+}
+
+#[test]
+fn a_reader_may_ask_for_a_later_commit() {
+    let mut commit = locked();
+    commit.on_answer(Err(Refusal::TooEarly));
+    assert!(matches!(commit.step(), Step::Draw));
+}
+
+#[test]
+fn a_conflict_ends_it_before_anything_is_committed() {
+    let mut commit = Commit::new();
+    commit.on_locked(vec![Refusal::Conflict(Bytes::from("key"))]);
+    let Step::Failed(error) = commit.step() else {
+        panic!("{commit:?}");
+    };
+    assert!(error.is_retryable() && !error.is_undetermined());
+}
+
+#[test]
+fn a_lost_answer_is_asked_about() {
+    let doubtful = || {
+        let mut commit = locked();
+        commit.on_failure(lost());
+        assert!(matches!(commit.step(), Step::Ask));
+        commit
+    };
+    let mut commit = doubtful();
+    commit.on_fate(Fate::Committed(timestamp(9)));
+    assert!(matches!(commit.step(), Step::Committed(_)));
+
+    let failed = |mut commit: Commit, end: &dyn Fn(&mut Commit)| {
+        end(&mut commit);
+        let Step::Failed(error) = commit.step() else {
+            panic!("{commit:?}");
+        };
+        error
+    };
+    let error = failed(doubtful(), &|commit| commit.on_fate(Fate::RolledBack));
+    assert!(!error.is_undetermined(), "it is certain now: {error}");
+    // What a store has forgotten may have been committed.
+    let error = failed(doubtful(), &|commit| commit.on_fate(Fate::Forgotten));
+    assert!(error.is_undetermined() && !error.is_retryable(), "{error}");
+    let error = failed(doubtful(), &|commit| commit.on_failure(lost()));
+    assert!(error.is_undetermined() && !error.is_retryable(), "{error}");
+}
+
+#[test]
+fn a_lock_that_was_lost_is_asked_about() {
+    let mut commit = locked();
+    commit.on_answer(Err(Refusal::Other("no lock".to_owned())));
+    assert!(matches!(commit.step(), Step::Ask));
+    commit.on_fate(Fate::RolledBack);
+    let Step::Failed(error) = commit.step() else {
+        panic!("{commit:?}");
+    };
+    assert!(error.is_retryable(), "{error}");
+}
+
+#[test]
+fn keys_that_may_have_been_committed_at_once_are_asked_about() {
+    let mut commit = Commit::new();
+    commit.on_failure(lost());
+    assert!(
+        matches!(commit.step(), Step::Failed(_)),
+        "they were only locked"
+    );
+    let mut commit = Commit::new();
+    commit.on_tried_at_once();
+    commit.on_failure(lost());
+    assert!(matches!(commit.step(), Step::Ask));
+    commit.on_fate(Fate::Committed(timestamp(9)));
+    assert!(matches!(commit.step(), Step::Committed(at) if at == timestamp(9)));
+}
+
+#[test]
+fn a_commit_that_gives_way_to_a_lock_is_ended_before_it_runs_again() {
+    let key = Bytes::from("key");
+    let lock = Lock {
+        key: key.clone(),
+        primary: key.clone(),
+        start: Timestamp(1),
+        ttl_ms: 1,
+    };
+    for (fate, is_committed) in [
+        (Fate::RolledBack, false),
+        (Fate::Committed(Timestamp(9)), true),
+    ] {
+        let mut commit = Commit::new();
+        commit.on_tried_at_once();
+        commit.on_locked(vec![Refusal::Locked(lock.clone())]);
+        let (key, age) = (key.clone(), Duration::ZERO);
+        commit.on_failure(TransactionError::Locked { key, age });
+        assert!(
+            matches!(commit.step(), Step::Ask),
+            "a late copy may commit it"
+        );
+        commit.on_fate(fate);
+        match commit.step() {
+            Step::Failed(error) => assert!(error.is_retryable() && !is_committed),
+            step => assert!(matches!(step, Step::Committed(_)) && is_committed),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Carries out a commit: sends what its steps say.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb::{self, prewrite_request::PessimisticAction};
+
+use super::commit::{Commit, Refusal, Step, is_small, is_whole};
+use super::fate::Asker;
+use super::held::Held;
+use super::lock_resolver::LockResolver;
+use super::writes::Mutation;
+use super::{Timestamp, TransactionError, convert};
+use crate::routing::Point;
+
+/// Time at the end of a commit that is kept for the question what became of it, as a share of the whole.
+const SHARE_FOR_QUESTION: u32 = 5;
+
+/// A transaction that is being committed.
+#[derive(Debug)]
+pub(crate) struct Committer {
+    held: Held,
+    /// When all steps but the question have to be over.
+    deadline: Duration,
+    /// All keys.
+    keys: Vec<Bytes>,
+    /// The writes that have no lock yet.
+    unlocked: Vec<Mutation>,
+    /// The latest time that a leader has chosen; `None` if the commit is not asynchronous.
+    chosen: Option<Timestamp>,
+}
+
+impl Committer {
+    /// Commits writes; they are sorted by key, and the primary key is among them.
+    pub(crate) async fn run(
+        held: Held,
+        mutations: Vec<Mutation>,
+    ) -> Result<Timestamp, TransactionError> {
+        let holder = held.holder.clone();
+        let end = holder.cluster.deadline();
+        let left = end.saturating_sub(holder.cluster.driver.clock.now());
+        let keys: Vec<Bytes> = mutations.iter().map(|it| it.key.clone()).collect();
+        let mut committer = Committer {
+            held,
+            deadline: end - left / SHARE_FOR_QUESTION,
+            chosen: is_small(&keys).then_some(Timestamp::ZERO),
+            keys,
+            unlocked: mutations,
+        };
+        tokio::select! {
+            biased;
+            ended = committer.take_steps(end) => ended,
+            () = holder.heartbeats() => unreachable!("they go on"),
+        }
+    }
+
+    async fn take_steps(&mut self, end: Duration) -> Result<Timestamp, TransactionError> {
+        let holder = self.held.holder.clone();
+        let cluster = &holder.cluster;
+        let mut resolver = LockResolver::new(cluster, Asker::Writer(holder.start), self.deadline);
+        let mut commit = Commit::new();
+        loop {
+            // Boxed steps: a one-phase commit does not carry and copy their state.
+            let taken = match commit.step() {
+                Step::Lock => self.lock(&mut commit).await,
+                Step::Settle(locks) => Box::pin(resolver.settle(cluster, locks))
+                    .await
+                    .map(|()| commit.on_settled()),
+                Step::Draw => {
+                    let drawn = cluster.now(self.deadline).await;
+                    drawn.map(|at| commit.on_drawn(at)).map_err(Into::into)
+                }
+                Step::Commit(at) => Box::pin(self.commit_primary(at))
+                    .await
+                    .map(|it| commit.on_answer(it)),
+                Step::Ask => Box::pin(holder.ask(end))
+                    .await
+                    .map(|fate| commit.on_fate(fate)),
+                Step::Committed(at) => {
+                    self.held.committed = Some(at);
+                    return Ok(at);
+                }
+                Step::Failed(error) => return Err(error),
+            };
+            taken.unwrap_or_else(|failure| commit.on_failure(failure));
+        }
+    }
+
+    /// Locks keys, and keeps those that were refused.
+    async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
+        let unlocked = std::mem::take(&mut self.unlocked);
+        if self.chosen.is_some() || is_whole(unlocked.len(), self.keys.len()) {
+            commit.on_tried_at_once();
+        }
+        let certain = self.held.keys.len();
+        // Until the answers are there, any of them may be locked: also if the commit is given up now.
+        self.held
+            .keys
+            .extend(unlocked.iter().map(|it| it.key.clone()));
+        let (driver, this) = (&self.held.holder.cluster.driver, &*self);
+        let request = |mutations: &[Mutation]| this.prewrite(mutations);
+        let answers = driver.call_all(&unlocked, self.deadline, request).await?;
+        self.held.keys.truncate(certain);
+        let mut refusals = Vec::new();
+        for (mutations, answer) in answers {
+            if answer.one_pc_commit_ts != 0 {
+                self.held.keys.clear();
+                commit.on_committed(Timestamp(answer.one_pc_commit_ts));
+                return Ok(());
+            }
+            if answer.errors.is_empty() {
+                self.held
+                    .keys
+                    .extend(mutations.iter().map(|it| it.key.clone()));
+                let chosen = self.chosen.filter(|_| answer.min_commit_ts != 0);
+                self.chosen = chosen.map(|at| at.max(Timestamp(answer.min_commit_ts)));
+            } else {
+                refusals.extend(answer.errors.into_iter().map(convert::refusal));
+                self.unlocked.extend_from_slice(mutations);
+            }
+        }
+        match self.chosen.filter(|_| refusals.is_empty()) {
+            Some(at) => commit.on_committed(at),
+            None => commit.on_locked(refusals),
+        }
+        Ok(())
+    }
+
+    fn prewrite(&self, mutations: &[Mutation]) -> kvrpcpb::PrewriteRequest {
+        let Held {
+            holder,
+            reserved,
+            for_update,
+            ..
+        } = &self.held;
+        let check = |mutation: &Mutation| match reserved.contains(&mutation.key) {
+            true => PessimisticAction::DoPessimisticCheck as i32,
+            false => PessimisticAction::DoConstraintCheck as i32,
+        };
+        let is_async = self.chosen.is_some();
+        let lists = is_async && mutations.iter().any(|it| it.key == holder.primary);
+        let listed = self.keys.iter().take_while(|_| lists);
+        kvrpcpb::PrewriteRequest {
+            context: holder.context(),
+            mutations: mutations.iter().map(convert::mutation).collect(),
+            primary_lock: holder.primary.clone(),
+            start_version: holder.start.0,
+            lock_ttl: holder.life_ms(),
+            txn_size: self.keys.len() as u64,
+            for_update_ts: for_update.0,
+            pessimistic_actions: match reserved.is_empty() {
+                true => Vec::new(),
+                false => mutations.iter().map(check).collect(),
+            },
+            // So that readers can have it commit later than they read, and need not wait.
+            min_commit_ts: holder.start.max(*for_update).next().0,
+            try_one_pc: is_whole(mutations.len(), self.keys.len()),
+            use_async_commit: is_async,
+            secondaries: listed
+                .filter(|key| **key != holder.primary)
+                .cloned()
+                .collect(),
+            ..kvrpcpb::PrewriteRequest::default()
+        }
+    }
+
+    async fn commit_primary(
+        &mut self,
+        at: Timestamp,
+    ) -> Result<Result<Timestamp, Refusal>, TransactionError> {
+        let holder = &self.held.holder;
+        let request = |_: &_| holder.commit_request(at, std::slice::from_ref(&holder.primary));
+        let point = Point::At(holder.primary.clone());
+        let (answer, _) = holder
+            .cluster
+            .driver
+            .call(point, self.deadline, request)
+            .await?;
+        if let Some(error) = answer.error {
+            return Ok(Err(convert::refusal(error)));
+        }
+        self.held.keys.retain(|key| *key != holder.primary);
+        Ok(Ok(Timestamp(answer.commit_version)))
+    }
+}

@@ -1,0 +1,86 @@
+//! Between what stores say about transactions and the types of the cores.
+
+use tinykv_proto::kvrpcpb::{self, write_conflict};
+
+use super::Timestamp;
+use super::commit::Refusal;
+use super::fate::{Fate, Lock};
+use super::writes::{Mutation, Write};
+
+pub(crate) fn lock(info: kvrpcpb::LockInfo) -> Lock {
+    Lock {
+        key: info.key,
+        primary: info.primary_lock,
+        start: Timestamp(info.lock_version),
+        ttl_ms: info.lock_ttl,
+    }
+}
+
+pub(crate) fn refusal(error: kvrpcpb::KeyError) -> Refusal {
+    const ROLLED_BACK: i32 = write_conflict::Reason::SelfRolledBack as i32;
+    if let Some(info) = error.locked {
+        return Refusal::Locked(lock(*info));
+    }
+    if let Some(conflict) = error.conflict {
+        return match conflict.reason {
+            ROLLED_BACK => Refusal::RolledBack,
+            _ => Refusal::Conflict(conflict.key),
+        };
+    }
+    if let Some(existing) = error.already_exist {
+        return Refusal::AlreadyExists(existing.key);
+    }
+    if error.commit_ts_expired.is_some() {
+        return Refusal::TooEarly;
+    }
+    if let Some(deadlock) = error.deadlock {
+        return Refusal::Deadlock(deadlock.lock_key);
+    }
+    // TiKV's protocol has only texts for these.
+    if error.abort.starts_with("PessimisticLock") {
+        return Refusal::RolledBack;
+    }
+    if error.abort.contains("safe point") {
+        return Refusal::TooOld;
+    }
+    Refusal::Other(match (error.abort, error.retryable) {
+        (abort, _) if !abort.is_empty() => abort,
+        (_, retryable) if !retryable.is_empty() => retryable,
+        _ => "it does not say why".to_owned(),
+    })
+}
+
+/// What a primary key says of its transaction, or why it does not.
+pub(crate) fn fate(status: kvrpcpb::CheckTxnStatusResponse) -> Result<Fate, Refusal> {
+    match status.error {
+        Some(error) if error.txn_not_found.is_some() => return Ok(Fate::Missing),
+        Some(error) => return Err(refusal(error)),
+        None => {}
+    }
+    Ok(if status.commit_version != 0 {
+        Fate::Committed(Timestamp(status.commit_version))
+    } else if status.lock_ttl != 0 {
+        let is_later = status.action == kvrpcpb::Action::MinCommitTsPushed as i32;
+        Fate::Open { is_later }
+    } else if status.forgotten {
+        Fate::Forgotten
+    } else {
+        Fate::RolledBack
+    })
+}
+
+pub(crate) fn mutation(mutation: &Mutation) -> kvrpcpb::Mutation {
+    let (op, value) = match &mutation.write {
+        Write::Put(value) => (kvrpcpb::Op::Put, Some(value)),
+        Write::Insert(value) => (kvrpcpb::Op::Insert, Some(value)),
+        Write::Lock(_) => (kvrpcpb::Op::Lock, None),
+        Write::Delete => (kvrpcpb::Op::Del, None),
+        Write::CheckMissing => (kvrpcpb::Op::CheckNotExists, None),
+    };
+    kvrpcpb::Mutation {
+        op: op.into(),
+        key: mutation.key.clone(),
+        value: value.cloned().unwrap_or_default(),
+        ..kvrpcpb::Mutation::default()
+    }
+}

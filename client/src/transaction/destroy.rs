@@ -1,0 +1,78 @@
+//! A range of keys is removed at once, without a transaction.
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb;
+
+use super::{TransactionClient, TransactionError, convert};
+use crate::range::Visit;
+use crate::routing::{Point, Route};
+use crate::walk::{Direction, Walk};
+
+impl TransactionClient {
+    /// Removes the keys of a range with all their history, from `start` up to but not including `end`; empty bounds
+    /// are none. This is no transaction: readers of the past miss the keys, too, and nobody else may use the range
+    /// meanwhile. It takes one call for each region, however many keys there are.
+    pub async fn destroy_range(
+        &self,
+        start: impl Into<Bytes>,
+        end: impl Into<Bytes>,
+    ) -> Result<(), TransactionError> {
+        let cluster = &*self.cluster;
+        let keyspace = cluster.keyspace();
+        let (lower, upper) = (
+            keyspace.stored(&start.into()),
+            keyspace.stored_end(&end.into()),
+        );
+        let mut destruction = Destruction {
+            walk: Walk::new(Direction::Forward, lower, upper),
+            context: keyspace.context(),
+            error: String::new(),
+        };
+        while destruction.point().is_some() {
+            let deadline = cluster.deadline();
+            cluster.driver.go_on(&mut destruction, deadline).await?;
+            if !destruction.error.is_empty() {
+                let error = kvrpcpb::KeyError {
+                    abort: destruction.error,
+                    ..kvrpcpb::KeyError::default()
+                };
+                return Err(convert::refusal(error).into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// How far it has come.
+#[derive(Debug)]
+struct Destruction {
+    walk: Walk,
+    context: kvrpcpb::Context,
+    /// What a store refuses.
+    error: String,
+}
+
+impl Visit for Destruction {
+    type Request = kvrpcpb::DeleteRangeRequest;
+
+    fn point(&self) -> Option<Point> {
+        self.walk.next_point()
+    }
+
+    fn request(&self, route: &Route) -> kvrpcpb::DeleteRangeRequest {
+        let (start_key, end_key) = self.walk.rest_in(route);
+        kvrpcpb::DeleteRangeRequest {
+            context: Some(self.context.clone()),
+            start_key,
+            end_key,
+            notify_only: false,
+        }
+    }
+
+    fn on_answer(&mut self, route: &Route, answer: kvrpcpb::DeleteRangeResponse) {
+        match answer.error.is_empty() {
+            true => self.walk.finish_region(route),
+            false => self.error = answer.error,
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! What operators look at: the locks that transactions hold, and those that dead clients have left.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb;
+
+use super::cluster::Cluster;
+use super::fate::{Asker, Decision, Fate, Lock};
+use super::{Timestamp, TransactionClient, TransactionError, convert};
+use crate::range::Visit;
+use crate::routing::{Point, Route};
+use crate::walk::{Direction, Walk, successor};
+
+/// Locks read at a time.
+const PAGE_LOCKS: u32 = 1_024;
+
+/// A lock that a transaction holds on a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldLock {
+    /// The key.
+    pub key: Bytes,
+    /// The key that decides about the transaction.
+    pub primary: Bytes,
+    /// When the transaction began.
+    pub start: Timestamp,
+    /// How long ago that was.
+    pub age: Duration,
+    /// How long its locks live from its beginning, as this one says.
+    pub life: Duration,
+    /// What has become of the transaction.
+    pub state: TransactionState,
+}
+
+/// What has become of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionState {
+    /// It is open, or its client has died.
+    Open,
+    /// It is committed; the lock is about to go.
+    Committed(Timestamp),
+    /// It is over and changed nothing.
+    RolledBack,
+    /// Its primary key knows nothing of it.
+    Unknown,
+}
+
+impl TransactionClient {
+    /// The locks of transactions that began at least so long ago, in key order, and not more than `max`.
+    /// Looking at them changes nothing.
+    pub async fn locks(
+        &self,
+        older_than: Duration,
+        max: usize,
+    ) -> Result<Vec<HeldLock>, TransactionError> {
+        let cluster = &*self.cluster;
+        let now = cluster.now(cluster.deadline()).await?;
+        let mut pages = Pages::new(cluster, now.before(older_than));
+        let mut states = BTreeMap::new();
+        let mut held = Vec::new();
+        while held.len() < max && pages.point().is_some() {
+            for lock in pages.next(cluster).await? {
+                let state = match states.get(&lock.start) {
+                    Some(state) => *state,
+                    None => {
+                        // At time zero no life is over, so that nothing is ended by the question.
+                        let (nobody, never) = (Timestamp::ZERO, Timestamp::ZERO);
+                        let fate = cluster.fate(&lock, nobody, never, false, cluster.deadline());
+                        let state = TransactionState::from(fate.await?);
+                        states.insert(lock.start, state);
+                        state
+                    }
+                };
+                held.push(HeldLock {
+                    age: lock.age(now),
+                    life: Duration::from_millis(lock.ttl_ms),
+                    key: cluster.keyspace().own(&lock.key),
+                    primary: cluster.keyspace().own(&lock.primary),
+                    start: lock.start,
+                    state,
+                });
+            }
+        }
+        held.truncate(max);
+        Ok(held)
+    }
+
+    /// Ends the transactions of dead clients that began at least so long ago, and carries out what was decided
+    /// about others. Returns how many locks went. Transactions that are alive go on.
+    pub async fn resolve_locks(&self, older_than: Duration) -> Result<u64, TransactionError> {
+        let cluster = &*self.cluster;
+        let now = cluster.now(cluster.deadline()).await?;
+        let mut pages = Pages::new(cluster, now.before(older_than));
+        let mut resolved = 0;
+        while pages.point().is_some() {
+            let mut by_transaction: BTreeMap<Timestamp, Vec<Lock>> = BTreeMap::new();
+            for lock in pages.next(cluster).await? {
+                by_transaction.entry(lock.start).or_default().push(lock);
+            }
+            for (start, locks) in by_transaction {
+                let (lock, deadline) = (&locks[0], cluster.deadline());
+                let ends_missing = lock.is_expired(now);
+                let fate = cluster.fate(lock, Timestamp::ZERO, now, ends_missing, deadline);
+                let decision = Asker::Writer(now).decide(lock, fate.await?, now, Duration::ZERO);
+                if let Decision::Finish(commit) = decision {
+                    resolved += locks.len() as u64;
+                    let keys = locks.into_iter().map(|lock| lock.key).collect();
+                    cluster.finish(start, commit, keys, deadline).await?;
+                }
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// Waits for what goes on after calls have returned: further keys are committed, locks are taken back. A
+    /// program may also end without that; others then do it as they meet the locks.
+    pub async fn settle(&self) {
+        self.cluster.settle().await;
+    }
+}
+
+impl From<Fate> for TransactionState {
+    fn from(fate: Fate) -> TransactionState {
+        match fate {
+            Fate::Committed(commit) => TransactionState::Committed(commit),
+            Fate::RolledBack => TransactionState::RolledBack,
+            Fate::Open { .. } => TransactionState::Open,
+            Fate::Missing | Fate::Forgotten => TransactionState::Unknown,
+        }
+    }
+}
+
+/// The locks of all keys of a client, page by page.
+#[derive(Debug)]
+struct Pages {
+    walk: Walk,
+    /// Transactions that began later are left out.
+    version: Timestamp,
+    context: kvrpcpb::Context,
+    answer: kvrpcpb::ScanLockResponse,
+}
+
+impl Pages {
+    fn new(cluster: &Cluster, version: Timestamp) -> Pages {
+        let keyspace = cluster.keyspace();
+        let (lower, upper) = (
+            keyspace.stored(&Bytes::new()),
+            keyspace.stored_end(&Bytes::new()),
+        );
+        Pages {
+            walk: Walk::new(Direction::Forward, lower, upper),
+            version,
+            context: keyspace.context(),
+            answer: kvrpcpb::ScanLockResponse::default(),
+        }
+    }
+
+    async fn next(&mut self, cluster: &Cluster) -> Result<Vec<Lock>, TransactionError> {
+        cluster.driver.go_on(self, cluster.deadline()).await?;
+        let answer = std::mem::take(&mut self.answer);
+        match answer.error {
+            Some(error) => Err(convert::refusal(error).into()),
+            None => Ok(answer.locks.into_iter().map(convert::lock).collect()),
+        }
+    }
+}
+
+impl Visit for Pages {
+    type Request = kvrpcpb::ScanLockRequest;
+
+    fn point(&self) -> Option<Point> {
+        self.walk.next_point()
+    }
+
+    fn request(&self, route: &Route) -> kvrpcpb::ScanLockRequest {
+        let (start_key, end_key) = self.walk.rest_in(route);
+        kvrpcpb::ScanLockRequest {
+            context: Some(self.context.clone()),
+            max_version: self.version.0,
+            start_key,
+            end_key,
+            limit: PAGE_LOCKS,
+        }
+    }
+
+    fn on_answer(&mut self, route: &Route, answer: kvrpcpb::ScanLockResponse) {
+        match answer.locks.last() {
+            Some(last) if answer.locks.len() >= PAGE_LOCKS as usize => {
+                self.walk.go_on_from(successor(&last.key));
+            }
+            _ if answer.error.is_some() => {}
+            _ => self.walk.finish_region(route),
+        }
+        self.answer = answer;
+    }
+}

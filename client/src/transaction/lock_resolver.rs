@@ -1,0 +1,174 @@
+//! Has other transactions finished whose locks are in the way, or waits for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb;
+use tokio::time::sleep_until;
+
+use super::cluster::Cluster;
+use super::commit::Refusal;
+use super::convert;
+use super::fate::{Asker, Decision, Fate, Lock};
+use super::{Timestamp, TransactionError};
+use crate::retry::Backoff;
+use crate::routing::Point;
+
+/// A call that meets locks, and what it has found out about them.
+#[derive(Debug)]
+pub(crate) struct LockResolver {
+    asker: Asker,
+    /// When the call has to be over.
+    pub(crate) deadline: Duration,
+    /// Transactions whose locks are passed over.
+    passed: Vec<u64>,
+    /// Transactions whose locks are read as what they will leave.
+    committed: Vec<u64>,
+    backoff: Backoff,
+    /// When a lock was first met.
+    since: Option<Duration>,
+}
+
+impl LockResolver {
+    pub(crate) fn new(cluster: &Cluster, asker: Asker, deadline: Duration) -> LockResolver {
+        LockResolver {
+            asker,
+            deadline,
+            passed: Vec::new(),
+            committed: Vec::new(),
+            backoff: cluster.driver.backoff(),
+            since: None,
+        }
+    }
+
+    /// What a reader's request has to say about the locks that it met.
+    pub(crate) fn context(&self, cluster: &Cluster) -> kvrpcpb::Context {
+        kvrpcpb::Context {
+            resolved_locks: self.passed.clone(),
+            committed_locks: self.committed.clone(),
+            ..cluster.keyspace().context()
+        }
+    }
+
+    /// Sees to locks that were met. After that the request is worth another attempt.
+    ///
+    /// # Errors
+    /// [`TransactionError::Locked`] if one of them stays in the way, or a failed call.
+    pub(crate) async fn settle(
+        &mut self,
+        cluster: &Cluster,
+        locks: Vec<Lock>,
+    ) -> Result<(), TransactionError> {
+        let since = *self.since.get_or_insert(cluster.driver.clock.now());
+        let now = cluster.now(self.deadline).await?;
+        let mut in_the_way = None;
+        let mut by_transaction: BTreeMap<Timestamp, Vec<Lock>> = BTreeMap::new();
+        for lock in locks {
+            by_transaction.entry(lock.start).or_default().push(lock);
+        }
+        for (start, locks) in by_transaction {
+            let lock = &locks[0];
+            let pushes_beyond = self.asker.pushes_beyond();
+            let fate = cluster
+                .fate(
+                    lock,
+                    pushes_beyond,
+                    now,
+                    lock.is_expired(now),
+                    self.deadline,
+                )
+                .await?;
+            let waited = cluster.driver.clock.now().saturating_sub(since);
+            match self.asker.decide(lock, fate, now, waited) {
+                Decision::PassOver => self.passed.push(start.0),
+                Decision::ReadThrough => self.committed.push(start.0),
+                Decision::Finish(commit) => {
+                    let keys = locks.into_iter().map(|lock| lock.key).collect();
+                    cluster.finish(start, commit, keys, self.deadline).await?;
+                }
+                Decision::Wait => in_the_way = Some(lock.clone()),
+                Decision::GiveUp => return Err(locked(lock, now)),
+            }
+        }
+        let Some(lock) = in_the_way else {
+            return Ok(());
+        };
+        let until = cluster.driver.clock.now() + self.backoff.next_wait();
+        if until >= self.deadline {
+            return Err(locked(&lock, now));
+        }
+        sleep_until(cluster.driver.clock.instant(until)).await;
+        Ok(())
+    }
+}
+
+fn locked(lock: &Lock, now: Timestamp) -> TransactionError {
+    TransactionError::Locked {
+        key: lock.key.clone(),
+        age: lock.age(now),
+    }
+}
+
+impl Cluster {
+    /// Asks the primary key of a transaction what became of it. One whose life is over by `now` is ended.
+    pub(crate) async fn fate(
+        &self,
+        lock: &Lock,
+        pushes_beyond: Timestamp,
+        now: Timestamp,
+        ends_missing: bool,
+        deadline: Duration,
+    ) -> Result<Fate, TransactionError> {
+        let request = |_: &_| kvrpcpb::CheckTxnStatusRequest {
+            context: Some(self.keyspace().context()),
+            primary_key: lock.primary.clone(),
+            lock_ts: lock.start.0,
+            caller_start_ts: pushes_beyond.0,
+            current_ts: now.0,
+            rollback_if_not_exist: ends_missing,
+            ..kvrpcpb::CheckTxnStatusRequest::default()
+        };
+        let primary = Point::At(lock.primary.clone());
+        let (status, _) = self.driver.call(primary, deadline, request).await?;
+        Ok(convert::fate(status)?)
+    }
+
+    /// Does to some keys what the primary key of their transaction has decided.
+    pub(crate) async fn finish(
+        &self,
+        start: Timestamp,
+        commit: Option<Timestamp>,
+        mut keys: Vec<Bytes>,
+        deadline: Duration,
+    ) -> Result<(), TransactionError> {
+        keys.sort();
+        let request = |keys: &[Bytes]| kvrpcpb::ResolveLockRequest {
+            context: Some(self.keyspace().context()),
+            start_version: start.0,
+            commit_version: commit.unwrap_or(Timestamp::ZERO).0,
+            keys: keys.to_vec(),
+            ..kvrpcpb::ResolveLockRequest::default()
+        };
+        let answers = self.driver.call_all(&keys, deadline, request).await?;
+        let refused = answers.into_iter().find_map(|(_, answer)| answer.error);
+        match refused.map(convert::refusal) {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The locks among what stores say against a request.
+///
+/// # Errors
+/// Anything else that they say.
+pub(crate) fn only_locks(
+    errors: impl IntoIterator<Item = kvrpcpb::KeyError>,
+) -> Result<Vec<Lock>, TransactionError> {
+    let lock = |error| match convert::refusal(error) {
+        Refusal::Locked(lock) => Ok(lock),
+        refusal => Err(refusal.into()),
+    };
+    errors.into_iter().map(lock).collect()
+}

@@ -1,0 +1,225 @@
+//! An open transaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::committer::Committer;
+use super::held::{Held, Holder};
+use super::pessimistic::Reservations;
+use super::scan::TransactionScan;
+use super::snapshot::Snapshot;
+use super::writes::{Mutation, Writes, primary};
+use super::{Timestamp, TransactionError};
+use crate::error::Error;
+use crate::range::Scan;
+
+/// A transaction: it reads as of the moment when it began, and its writes take effect together when it is
+/// committed, or not at all.
+///
+/// Its writes are kept here until then, and its own reads see them. It may be dropped at any time: its locks
+/// are released in the background, and a commit that is given up is undone unless it was decided already.
+#[derive(Debug)]
+pub struct Transaction {
+    open: Arc<Open>,
+}
+
+#[derive(Debug)]
+struct Open {
+    snapshot: Snapshot,
+    /// When it began, on the clock of the driver.
+    began: Duration,
+    /// None once the transaction has ended.
+    writes: Mutex<Option<Writes>>,
+    mode: Mode,
+    /// None before the first pessimistic lock. Held while one is asked for.
+    reservations: tokio::sync::Mutex<Option<Reservations>>,
+}
+
+/// When a key that is read for an update is locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// By the commit.
+    Optimistic,
+    /// At once.
+    Pessimistic,
+}
+
+impl Transaction {
+    pub(crate) fn new(snapshot: Snapshot, began: Duration, mode: Mode) -> Transaction {
+        Transaction {
+            open: Arc::new(Open {
+                snapshot,
+                began,
+                writes: Mutex::new(Some(Writes::default())),
+                mode,
+                reservations: tokio::sync::Mutex::default(),
+            }),
+        }
+    }
+
+    /// The same transaction, for a closure that has to own it.
+    pub(crate) fn share(&self) -> Transaction {
+        let open = self.open.clone();
+        Transaction { open }
+    }
+
+    /// The moment as of which it reads.
+    pub fn timestamp(&self) -> Timestamp {
+        self.open.snapshot.timestamp()
+    }
+
+    /// The value of a key, if it has one.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
+        let key = key.into();
+        match self.written(&key) {
+            Some(own) => Ok(own),
+            None => self.open.snapshot.get(key).await,
+        }
+    }
+
+    /// The value of a key that no other transaction may change before this one is committed. That prevents write
+    /// skew.
+    ///
+    /// A pessimistic transaction waits until it can lock the key, and from then on sees its newest value. Any other
+    /// one reads as [`get`](Transaction::get) does, and its commit fails if the key has changed.
+    pub async fn get_for_update(
+        &self,
+        key: impl Into<Bytes>,
+    ) -> Result<Option<Bytes>, TransactionError> {
+        let key = key.into();
+        tinykv_keys::check_key(&key).map_err(Error::from)?;
+        if let Some(own) = self.written(&key) {
+            return Ok(own);
+        }
+        let value = match self.open.mode {
+            Mode::Optimistic => self.open.snapshot.get(key.clone()).await?,
+            Mode::Pessimistic => {
+                let keyspace = self.open.snapshot.cluster().keyspace();
+                let stored = keyspace.stored(&key);
+                let mut locks = self.open.reservations.lock().await;
+                let locks = locks.get_or_insert_with(|| Reservations::new(self.holder(&stored)));
+                let reserved = Box::pin(locks.reserve(stored)).await;
+                reserved.map_err(|error| keyspace.own_error(error))?
+            }
+        };
+        self.write(|writes| writes.lock(key, value.clone()));
+        Ok(value)
+    }
+
+    /// [`get_for_update`](Transaction::get_for_update) of several keys, in key order, without their values.
+    pub async fn lock(&self, mut keys: Vec<Bytes>) -> Result<(), TransactionError> {
+        keys.sort();
+        for key in keys {
+            self.get_for_update(key).await?;
+        }
+        Ok(())
+    }
+
+    /// The keys that have values, with these, in key order.
+    pub async fn batch_get(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
+        let (mut own, mut others) = (Vec::new(), Vec::new());
+        for key in keys {
+            match self.written(&key) {
+                Some(value) => own.extend(value.map(|value| (key, value))),
+                None => others.push(key),
+            }
+        }
+        let mut found = self.open.snapshot.batch_get(others).await?;
+        found.append(&mut own);
+        found.sort();
+        found.dedup();
+        Ok(found)
+    }
+
+    /// Begins a scan. It sees what the transaction has written up to now; nothing is read before
+    /// [`TransactionScan::next`].
+    pub fn scan(&self, scan: Scan) -> TransactionScan {
+        let writes = self.open.writes.lock();
+        let snapshot = self.open.snapshot.clone();
+        TransactionScan::new(snapshot, scan, writes.as_ref())
+    }
+
+    /// Stores a value. A key or value that is too long is told by the commit.
+    pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+        self.write(|writes| writes.put(key.into(), value.into()));
+    }
+
+    /// Stores the value of a new key. If the key has one, the commit fails with
+    /// [`TransactionError::AlreadyExists`].
+    pub fn insert(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+        self.write(|writes| writes.insert(key.into(), value.into()));
+    }
+
+    /// Removes a key; a missing one is fine.
+    pub fn delete(&self, key: impl Into<Bytes>) {
+        self.write(|writes| writes.delete(key.into()));
+    }
+
+    /// Makes all writes take effect, and returns when they did. Without writes that is when the transaction
+    /// began.
+    ///
+    /// # Errors
+    /// [`TransactionError::WriteConflict`] if another transaction has written one of the keys since this one
+    /// began, and others.
+    pub async fn commit(self) -> Result<Timestamp, TransactionError> {
+        let committed = self.finish().await?;
+        committed.ok_or_else(|| Error::bad_request("the transaction has ended already").into())
+    }
+
+    /// Gives the transaction up, as dropping it does.
+    pub fn rollback(self) {
+        *self.open.writes.lock() = None;
+    }
+
+    /// Commits the transaction unless it has ended.
+    pub(crate) async fn finish(&self) -> Result<Option<Timestamp>, TransactionError> {
+        let Some(writes) = self.open.writes.lock().take() else {
+            return Ok(None);
+        };
+        let reservations = self.open.reservations.lock().await.take();
+        let keyspace = self.open.snapshot.cluster().keyspace();
+        let own = |error| keyspace.own_error(error);
+        let stored = |mutation: Mutation| Mutation {
+            key: keyspace.stored(&mutation.key),
+            ..mutation
+        };
+        let mutations: Vec<Mutation> = writes.finish()?.into_iter().map(stored).collect();
+        let held = match (reservations, primary(&mutations)) {
+            (_, None) => return Ok(Some(self.timestamp())),
+            (Some(reservations), _) => reservations.finish().map_err(own)?,
+            (None, Some(primary)) => Held::new(self.holder(primary)),
+        };
+        // Boxed, so that each caller above does not copy its state.
+        Box::pin(Committer::run(held, mutations))
+            .await
+            .map(Some)
+            .map_err(own)
+    }
+
+    fn holder(&self, primary: &Bytes) -> Holder {
+        Holder {
+            cluster: self.open.snapshot.cluster().clone(),
+            start: self.timestamp(),
+            began: self.open.began,
+            primary: primary.clone(),
+        }
+    }
+
+    /// What the transaction has made of a key.
+    fn written(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.open.writes.lock().as_ref()?.get(key)
+    }
+
+    /// Writes after the end are lost.
+    fn write(&self, write: impl FnOnce(&mut Writes)) {
+        if let Some(writes) = &mut *self.open.writes.lock() {
+            write(writes);
+        }
+    }
+}

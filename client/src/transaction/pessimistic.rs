@@ -1,0 +1,104 @@
+//! Pessimistic locks: a key is locked when it is read, so other transactions wait instead of failing.
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb;
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+use super::commit::Refusal;
+use super::fate::Asker;
+use super::held::{Held, Holder};
+use super::lock_resolver::LockResolver;
+use super::{Timestamp, TransactionError, convert};
+use crate::routing::Point;
+
+/// The locks that a transaction has taken before its commit.
+#[derive(Debug)]
+pub(crate) struct Reservations {
+    held: Held,
+    /// Ends with the client's deadline, so that a transaction which never ends loses its locks.
+    _heartbeats: JoinSet<()>,
+}
+
+impl Reservations {
+    pub(crate) fn new(holder: Holder) -> Reservations {
+        let until = holder
+            .cluster
+            .driver
+            .clock
+            .instant(holder.cluster.deadline());
+        let (mut tasks, heartbeats) = (JoinSet::new(), holder.clone().heartbeats());
+        tasks.spawn(async move {
+            let _elapsed = timeout_at(until, heartbeats).await;
+        });
+        Reservations {
+            held: Held::new(holder),
+            _heartbeats: tasks,
+        }
+    }
+
+    /// Locks a key, and returns its newest value.
+    pub(crate) async fn reserve(&mut self, key: Bytes) -> Result<Option<Bytes>, TransactionError> {
+        let Held {
+            holder,
+            keys,
+            reserved,
+            for_update,
+            ..
+        } = &mut self.held;
+        let (holder, cluster) = (&*holder, &holder.cluster);
+        let deadline = cluster.deadline();
+        // It gives way to no other transaction: the stores find deadlocks.
+        let mut resolver = LockResolver::new(cluster, Asker::Writer(Timestamp::ZERO), deadline);
+        let mut as_of = holder.start.max(*for_update);
+        if !reserved.contains(&key) {
+            keys.push(key.clone());
+        }
+        loop {
+            let request = |_: &_| kvrpcpb::PessimisticLockRequest {
+                context: holder.context(),
+                mutations: vec![kvrpcpb::Mutation {
+                    op: kvrpcpb::Op::PessimisticLock.into(),
+                    key: key.clone(),
+                    ..kvrpcpb::Mutation::default()
+                }],
+                primary_lock: holder.primary.clone(),
+                start_version: holder.start.0,
+                lock_ttl: holder.life_ms(),
+                for_update_ts: as_of.0,
+                return_values: true,
+                ..kvrpcpb::PessimisticLockRequest::default()
+            };
+            let (mut answer, _) = cluster
+                .driver
+                .call(Point::At(key.clone()), deadline, request)
+                .await?;
+            match answer.errors.pop().map(convert::refusal) {
+                None => {
+                    *for_update = as_of;
+                    reserved.insert(key);
+                    return Ok(answer.values.pop().filter(|_| answer.not_founds != [true]));
+                }
+                Some(Refusal::Conflict(_)) => as_of = cluster.now(deadline).await?,
+                Some(Refusal::Locked(lock)) => resolver.settle(cluster, vec![lock]).await?,
+                Some(refusal) => return Err(refusal.into()),
+            }
+        }
+    }
+
+    /// The locks, for the commit.
+    ///
+    /// # Errors
+    /// A lock was asked for and not granted; the others are released.
+    pub(crate) fn finish(self) -> Result<Held, TransactionError> {
+        match self
+            .held
+            .keys
+            .iter()
+            .find(|key| !self.held.reserved.contains(*key))
+        {
+            Some(key) => Err(TransactionError::WriteConflict { key: key.clone() }),
+            None => Ok(self.held),
+        }
+    }
+}

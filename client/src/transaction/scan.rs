@@ -1,0 +1,177 @@
+//! Scans of a transaction or a snapshot.
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb;
+
+use super::snapshot::Snapshot;
+use super::writes::{Merged, Next, Writes};
+use super::{Timestamp, TransactionError};
+use crate::range::{PAGE_BYTES, PAGE_PAIRS, Scan, Visit, check_bound};
+use crate::routing::{Point, Route};
+use crate::walk::{Direction, Walk, successor};
+
+/// Pairs of the first page at most: how long the values are is not known yet.
+const FIRST_PAGE_PAIRS: u32 = 128;
+
+/// Pairs of a range in the order of the scan, all of them as of one moment. In a transaction, its own writes
+/// up to the beginning of the scan are seen.
+#[derive(Debug)]
+pub struct TransactionScan {
+    snapshot: Snapshot,
+    merged: Merged,
+    pages: Pages,
+    /// A bound that no key can have; told by the first `next`.
+    refused: Option<TransactionError>,
+}
+
+impl TransactionScan {
+    pub(crate) fn new(snapshot: Snapshot, scan: Scan, writes: Option<&Writes>) -> TransactionScan {
+        let checked = check_bound(&scan.lower).and_then(|()| check_bound(&scan.upper));
+        let keyspace = snapshot.cluster().keyspace();
+        let (lower, upper) = (
+            keyspace.stored(&scan.lower),
+            keyspace.stored_end(&scan.upper),
+        );
+        TransactionScan {
+            merged: Merged::new(writes, &scan),
+            pages: Pages {
+                walk: Walk::new(scan.direction, lower, upper),
+                direction: scan.direction,
+                keys_only: scan.keys_only,
+                version: snapshot.timestamp(),
+                pairs_max: FIRST_PAGE_PAIRS,
+                wanted: PAGE_PAIRS,
+                context: kvrpcpb::Context::default(),
+                answer: kvrpcpb::ScanResponse::default(),
+            },
+            refused: checked.err().map(TransactionError::from),
+            snapshot,
+        }
+    }
+
+    /// The next pair; `None` at the end. After an error the scan can go on where it was.
+    pub async fn next(&mut self) -> Result<Option<(Bytes, Bytes)>, TransactionError> {
+        if let Some(refused) = &self.refused {
+            return Err(refused.clone());
+        }
+        loop {
+            match self.merged.next() {
+                Next::Pair(key, value) => return Ok(Some((key, value))),
+                Next::End => return Ok(None),
+                Next::Read => self.read().await?,
+            }
+        }
+    }
+
+    /// All that is left, as one list.
+    pub async fn collect(mut self) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
+        let mut pairs = Vec::new();
+        while let Some(pair) = self.next().await? {
+            pairs.push(pair);
+        }
+        Ok(pairs)
+    }
+
+    /// Reads the next page.
+    async fn read(&mut self) -> Result<(), TransactionError> {
+        let cluster = self.snapshot.cluster().clone();
+        let mut resolver = self.snapshot.resolver();
+        self.pages.wanted = u32::try_from(self.merged.wanted()).unwrap_or(u32::MAX);
+        loop {
+            self.pages.context = resolver.context(&cluster);
+            let deadline = resolver.deadline;
+            cluster.driver.go_on(&mut self.pages, deadline).await?;
+            let answer = std::mem::take(&mut self.pages.answer);
+            if let Some(error) = answer.error {
+                // Most likely the page was too long.
+                if self.pages.pairs_max == 1 {
+                    self.snapshot.settle(&mut resolver, [error]).await?;
+                }
+                self.pages.pairs_max = (self.pages.pairs_max / 8).max(1);
+                continue;
+            }
+            let mut errors = answer.pairs.iter().filter_map(|pair| pair.error.clone());
+            if let Some(first) = errors.next() {
+                let errors = std::iter::once(first).chain(errors);
+                self.snapshot.settle(&mut resolver, errors).await?;
+                continue;
+            }
+            let keyspace = cluster.keyspace();
+            let pairs = answer.pairs.into_iter();
+            let pairs = pairs.map(|pair| (keyspace.own(&pair.key), pair.value));
+            self.merged.on_read(pairs, self.pages.point().is_none());
+            return Ok(());
+        }
+    }
+}
+
+/// The pages of a scan. One with errors is to be read again.
+#[derive(Debug)]
+struct Pages {
+    walk: Walk,
+    direction: Direction,
+    keys_only: bool,
+    version: Timestamp,
+    /// Pairs that a page may have, as long as they were so far.
+    pairs_max: u32,
+    /// Pairs that the scan still needs.
+    wanted: u32,
+    /// What is known about locks.
+    context: kvrpcpb::Context,
+    /// The last page.
+    answer: kvrpcpb::ScanResponse,
+}
+
+impl Pages {
+    fn limit(&self) -> u32 {
+        self.pairs_max.min(self.wanted)
+    }
+}
+
+impl Visit for Pages {
+    type Request = kvrpcpb::ScanRequest;
+
+    fn point(&self) -> Option<Point> {
+        self.walk.next_point()
+    }
+
+    fn request(&self, route: &Route) -> kvrpcpb::ScanRequest {
+        let (lower, upper) = self.walk.rest_in(route);
+        let (start_key, end_key) = match self.direction {
+            Direction::Forward => (lower, upper),
+            Direction::Reverse => (upper, lower),
+        };
+        kvrpcpb::ScanRequest {
+            context: Some(self.context.clone()),
+            start_key,
+            end_key,
+            limit: self.limit(),
+            version: self.version.0,
+            key_only: self.keys_only,
+            reverse: self.direction == Direction::Reverse,
+            ..kvrpcpb::ScanRequest::default()
+        }
+    }
+
+    fn on_answer(&mut self, route: &Route, answer: kvrpcpb::ScanResponse) {
+        let pairs = &answer.pairs;
+        if answer.error.is_none() && pairs.iter().all(|pair| pair.error.is_none()) {
+            match pairs.last() {
+                Some(last) if pairs.len() >= self.limit() as usize => {
+                    self.walk.go_on_from(match self.direction {
+                        Direction::Forward => successor(&last.key),
+                        Direction::Reverse => last.key.clone(),
+                    });
+                }
+                _ => self.walk.finish_region(route),
+            }
+            let bytes = pairs.iter().map(|pair| pair.key.len() + pair.value.len());
+            let bytes = bytes.sum::<usize>() as u64;
+            if let Some(of_each) = bytes.checked_div(pairs.len() as u64) {
+                let fitting = u64::from(PAGE_BYTES) / of_each.max(1);
+                self.pairs_max = fitting.clamp(1, u64::from(PAGE_PAIRS)) as u32;
+            }
+        }
+        self.answer = answer;
+    }
+}

@@ -1,0 +1,136 @@
+//! Reads as of one moment.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_keys::check_key;
+use tinykv_proto::kvrpcpb;
+
+use super::cluster::Cluster;
+use super::fate::Asker;
+use super::lock_resolver::{LockResolver, only_locks};
+use super::scan::TransactionScan;
+use super::{Timestamp, TransactionError};
+use crate::batch::sort_and_deduplicate;
+use crate::range::Scan;
+use crate::routing::Point;
+
+/// All keys as they were at one moment. It sees every transaction that was committed up to then, and none
+/// of those that were committed later.
+///
+/// It costs nothing to keep, and may be cloned.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    cluster: Arc<Cluster>,
+    version: Timestamp,
+}
+
+impl Snapshot {
+    pub(crate) fn new(cluster: Arc<Cluster>, version: Timestamp) -> Snapshot {
+        Snapshot { cluster, version }
+    }
+
+    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    /// The moment.
+    pub fn timestamp(&self) -> Timestamp {
+        self.version
+    }
+
+    /// The value of a key, if it has one.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
+        let key = key.into();
+        check_key(&key).map_err(crate::Error::from)?;
+        let key = self.cluster.keyspace().stored(&key);
+        let mut resolver = self.resolver();
+        loop {
+            let context = resolver.context(&self.cluster);
+            let request = |_: &_| kvrpcpb::GetRequest {
+                context: Some(context.clone()),
+                key: key.clone(),
+                version: self.version.0,
+                ..kvrpcpb::GetRequest::default()
+            };
+            let (point, deadline) = (Point::At(key.clone()), resolver.deadline);
+            let (answer, _) = self.cluster.driver.call(point, deadline, request).await?;
+            let Some(error) = answer.error else {
+                return Ok((!answer.not_found).then_some(answer.value));
+            };
+            self.settle(&mut resolver, [error]).await?;
+        }
+    }
+
+    /// The keys that have values, with these, in key order.
+    pub async fn batch_get(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
+        keys.iter()
+            .try_for_each(|key| check_key(key))
+            .map_err(crate::Error::from)?;
+        let keyspace = self.cluster.keyspace();
+        let keys = keys.iter().map(|key| keyspace.stored(key)).collect();
+        let mut left = sort_and_deduplicate(keys);
+        let mut found = Vec::new();
+        let mut resolver = self.resolver();
+        while !left.is_empty() {
+            let context = resolver.context(&self.cluster);
+            let request = |keys: &[Bytes]| kvrpcpb::BatchGetRequest {
+                context: Some(context.clone()),
+                keys: keys.to_vec(),
+                version: self.version.0,
+            };
+            let (driver, deadline) = (&self.cluster.driver, resolver.deadline);
+            let answers = driver.call_all(&left, deadline, request).await?;
+            let mut errors = Vec::new();
+            let mut locked = Vec::new();
+            for (_, answer) in answers {
+                errors.extend(answer.error);
+                for pair in answer.pairs {
+                    match pair.error {
+                        None => found.push((pair.key, pair.value)),
+                        Some(error) => {
+                            errors.push(error);
+                            locked.push(pair.key);
+                        }
+                    }
+                }
+            }
+            if !errors.is_empty() {
+                self.settle(&mut resolver, errors).await?;
+            }
+            left = locked;
+        }
+        found.sort();
+        Ok(found
+            .into_iter()
+            .map(|(key, value)| (keyspace.own(&key), value))
+            .collect())
+    }
+
+    /// Begins a scan. Nothing is read before [`TransactionScan::next`].
+    pub fn scan(&self, scan: Scan) -> TransactionScan {
+        TransactionScan::new(self.clone(), scan, None)
+    }
+
+    /// A read that begins now.
+    pub(crate) fn resolver(&self) -> LockResolver {
+        let asker = Asker::Reader(self.version);
+        LockResolver::new(&self.cluster, asker, self.cluster.deadline())
+    }
+
+    /// Sees to the locks that a read has met.
+    pub(crate) async fn settle(
+        &self,
+        resolver: &mut LockResolver,
+        errors: impl IntoIterator<Item = kvrpcpb::KeyError>,
+    ) -> Result<(), TransactionError> {
+        let settled = match only_locks(errors) {
+            Ok(locks) => resolver.settle(&self.cluster, locks).await,
+            Err(error) => Err(error),
+        };
+        settled.map_err(|error| self.cluster.keyspace().own_error(error))
+    }
+}

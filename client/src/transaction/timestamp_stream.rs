@@ -1,0 +1,52 @@
+//! A stream of timestamps that stays open while it is used: a request then costs one frame each way.
+
+use std::time::Duration;
+
+use tinykv_proto::pdpb::pd_client::PdClient;
+use tinykv_proto::pdpb::{TsoRequest, TsoResponse};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::Streaming;
+
+use crate::placement::Link;
+
+/// An unused stream ends after this time, so that it does not keep a placement member from stopping.
+const IDLE_MAX: Duration = Duration::from_millis(500);
+
+/// An open stream on which no request is under way.
+#[derive(Debug)]
+pub(super) struct TimestampStream {
+    requests: mpsc::Sender<TsoRequest>,
+    answers: Streaming<TsoResponse>,
+}
+
+impl TimestampStream {
+    /// One attempt, on the stream that was kept or on a new one. The stream comes back only with its answer, so
+    /// no request can get the answer to an earlier one.
+    pub(super) async fn ask(
+        kept: Option<TimestampStream>,
+        link: &Link,
+        mut request: TsoRequest,
+    ) -> Option<(TimestampStream, TsoResponse)> {
+        request.header = Some(link.header());
+        let kept = kept.filter(|it| it.requests.try_send(request.clone()).is_ok());
+        let mut stream = match kept {
+            Some(stream) => stream,
+            None => Box::pin(TimestampStream::open(link, request)).await?,
+        };
+        let answer = stream.answers.message().await.ok()??;
+        answer.timestamp.is_some().then_some((stream, answer))
+    }
+
+    async fn open(link: &Link, first: TsoRequest) -> Option<TimestampStream> {
+        let (requests, queue) = mpsc::channel(1);
+        requests.try_send(first).ok()?;
+        let queue = futures::stream::unfold(queue, |mut queue| async move {
+            let request = timeout(IDLE_MAX, queue.recv()).await.ok()??;
+            Some((request, queue))
+        });
+        let mut leader = PdClient::new(link.leader().await.ok()?.channel);
+        let answers = leader.tso(queue).await.ok()?.into_inner();
+        Some(TimestampStream { requests, answers })
+    }
+}

@@ -1,0 +1,240 @@
+//! The writes of a transaction before its commit, and reads that see them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use tinykv_keys::{check_key, check_value};
+
+use super::TransactionError;
+use crate::batch::Item;
+use crate::error::Error;
+use crate::range::Scan;
+use crate::walk::Direction;
+
+/// What a transaction does with a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Write {
+    /// Stores a value.
+    Put(Bytes),
+    /// Stores a value; there must be none before the transaction.
+    Insert(Bytes),
+    /// Removes the value.
+    Delete,
+    /// Changes nothing; there must be no value. What was inserted and deleted again.
+    CheckMissing,
+    /// Changes nothing, and lets no other transaction change what was read here.
+    Lock(Option<Bytes>),
+}
+
+/// A key and what is done with it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Mutation {
+    pub(crate) key: Bytes,
+    pub(crate) write: Write,
+}
+
+impl Item for Mutation {
+    fn key(&self) -> &Bytes {
+        &self.key
+    }
+
+    fn size(&self) -> usize {
+        self.key.len() + self.write.value().map_or(0, Bytes::len)
+    }
+}
+
+impl Write {
+    /// The value that the transaction itself sees.
+    fn value(&self) -> Option<&Bytes> {
+        match self {
+            Write::Put(value) | Write::Insert(value) => Some(value),
+            Write::Lock(seen) => seen.as_ref(),
+            Write::Delete | Write::CheckMissing => None,
+        }
+    }
+}
+
+/// The writes of a transaction, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Writes {
+    by_key: BTreeMap<Bytes, Write>,
+    /// The first write that cannot be carried out; the commit tells it.
+    refused: Option<TransactionError>,
+}
+
+impl Writes {
+    pub(crate) fn put(&mut self, key: Bytes, value: Bytes) {
+        let write = match self.by_key.get(&key) {
+            Some(Write::Insert(_) | Write::CheckMissing) => Write::Insert(value),
+            _ => Write::Put(value),
+        };
+        self.write(key, write);
+    }
+
+    pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) {
+        let write = match self.by_key.get(&key) {
+            None | Some(Write::CheckMissing | Write::Lock(None)) => Write::Insert(value),
+            // Whatever was there, this transaction has removed it.
+            Some(Write::Delete) => Write::Put(value),
+            Some(Write::Put(_) | Write::Insert(_) | Write::Lock(Some(_))) => {
+                self.refuse(TransactionError::AlreadyExists { key });
+                return;
+            }
+        };
+        self.write(key, write);
+    }
+
+    pub(crate) fn delete(&mut self, key: Bytes) {
+        let write = match self.by_key.get(&key) {
+            Some(Write::Insert(_) | Write::CheckMissing) => Write::CheckMissing,
+            _ => Write::Delete,
+        };
+        self.write(key, write);
+    }
+
+    /// A key was read for an update.
+    pub(crate) fn lock(&mut self, key: Bytes, seen: Option<Bytes>) {
+        self.by_key.entry(key).or_insert(Write::Lock(seen));
+    }
+
+    /// What the transaction has made of a key: a value or none. `None` if it has not written the key.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Some(self.by_key.get(key)?.value().cloned())
+    }
+
+    /// The same for the keys of a range, in the order of the scan.
+    pub(crate) fn scan(&self, scan: &Scan) -> VecDeque<(Bytes, Option<Bytes>)> {
+        let upper = match scan.upper.is_empty() {
+            true => Bound::Unbounded,
+            false => Bound::Excluded(&scan.upper),
+        };
+        if !scan.upper.is_empty() && scan.lower >= scan.upper {
+            return VecDeque::new();
+        }
+        let written = self
+            .by_key
+            .range::<Bytes, _>((Bound::Included(&scan.lower), upper));
+        let written = written.map(|(key, write)| (key.clone(), write.value().cloned()));
+        match scan.direction {
+            Direction::Forward => written.collect(),
+            Direction::Reverse => written.rev().collect(),
+        }
+    }
+
+    /// All of them in the order of their keys, with the one whose key decides about the transaction.
+    ///
+    /// # Errors
+    /// A write that cannot be carried out.
+    pub(crate) fn finish(self) -> Result<Vec<Mutation>, TransactionError> {
+        if let Some(refused) = self.refused {
+            return Err(refused);
+        }
+        let mutation = |(key, write)| Mutation { key, write };
+        Ok(self.by_key.into_iter().map(mutation).collect())
+    }
+
+    fn write(&mut self, key: Bytes, write: Write) {
+        let value = write.value().map_or(&[][..], |value| value);
+        match check_key(&key).and_then(|()| check_value(value)) {
+            Ok(()) => _ = self.by_key.insert(key, write),
+            Err(limit) => self.refuse(Error::from(limit).into()),
+        }
+    }
+
+    fn refuse(&mut self, why: TransactionError) {
+        self.refused.get_or_insert(why);
+    }
+}
+
+/// The key that decides about a transaction: the first that it changes. One that is only checked is chosen if
+/// there is no other.
+pub(crate) fn primary(mutations: &[Mutation]) -> Option<&Bytes> {
+    let changes = |it: &&Mutation| it.write != Write::CheckMissing;
+    let first = mutations.iter().find(changes).or(mutations.first());
+    first.map(|mutation| &mutation.key)
+}
+
+/// A scan that sees both what is stored and what the transaction has written.
+#[derive(Clone, Debug)]
+pub(crate) struct Merged {
+    direction: Direction,
+    /// Pairs still wanted.
+    left: u64,
+    /// What the transaction has made of the keys ahead.
+    own: VecDeque<(Bytes, Option<Bytes>)>,
+    /// What was read and not yet returned.
+    stored: VecDeque<(Bytes, Bytes)>,
+    /// Whether all that is stored has been read.
+    is_read: bool,
+}
+
+/// What comes next in a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// A pair.
+    Pair(Bytes, Bytes),
+    /// More of what is stored has to be read first.
+    Read,
+    /// Nothing.
+    End,
+}
+
+impl Merged {
+    pub(crate) fn new(writes: Option<&Writes>, scan: &Scan) -> Merged {
+        Merged {
+            direction: scan.direction,
+            left: scan.limit.unwrap_or(u64::MAX),
+            own: writes.map_or_else(VecDeque::new, |writes| writes.scan(scan)),
+            stored: VecDeque::new(),
+            is_read: false,
+        }
+    }
+
+    /// The pairs that follow on those that were read before; whether these are the last.
+    pub(crate) fn on_read(&mut self, pairs: impl IntoIterator<Item = (Bytes, Bytes)>, last: bool) {
+        self.stored.extend(pairs);
+        self.is_read = last;
+    }
+
+    /// Pairs still wanted of what is stored: those that the transaction has deleted are not counted.
+    pub(crate) fn wanted(&self) -> u64 {
+        self.left.saturating_add(self.own.len() as u64)
+    }
+
+    pub(crate) fn next(&mut self) -> Next {
+        while self.left > 0 {
+            if self.stored.is_empty() && !self.is_read {
+                return Next::Read;
+            }
+            let is_before = |own: &Bytes, stored: &Bytes| match self.direction {
+                Direction::Forward => own <= stored,
+                Direction::Reverse => own >= stored,
+            };
+            let stored = self.stored.front().map(|(key, _)| key);
+            let pair = match (self.own.front(), stored) {
+                (None, _) => self.stored.pop_front(),
+                (Some((own, _)), Some(stored)) if !is_before(own, stored) => {
+                    self.stored.pop_front()
+                }
+                (Some((own, _)), stored) => {
+                    if stored == Some(own) {
+                        self.stored.pop_front();
+                    }
+                    let (key, value) = self.own.pop_front().expect("it is the first");
+                    match value {
+                        Some(value) => Some((key, value)),
+                        None => continue,
+                    }
+                }
+            };
+            let Some((key, value)) = pair else { break };
+            self.left -= 1;
+            return Next::Pair(key, value);
+        }
+        Next::End
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+//! The calls of a store for transactions over regions.
+//!
+//! Each of them may arrive again, however late: a store answers the first time's answer and changes
+//! nothing. So all of them are repeated like reads. What a store says about keys is part of the
+//! answer: the transaction decides what follows from it.
+//!
+//! Such keys are routed by their encoding. Stores and placement tell bounds as encodings; on this side of
+//! the wire they are plain, in the same order as the keys.
+
+use bytes::Bytes;
+use tinykv_keys::memcomparable;
+use tinykv_proto::{errorpb, kvrpcpb, metapb};
+
+use super::Ask;
+use crate::retry::Access;
+
+macro_rules! ask {
+    ($($request:ident => $response:ident),* $(,)?) => {$(
+        impl Ask for kvrpcpb::$request {
+            type Response = kvrpcpb::$response;
+
+            const ACCESS: Access = Access::Read;
+
+            fn set_context(&mut self, context: kvrpcpb::Context) {
+                let own = self.context.take().unwrap_or_default();
+                self.context = Some(kvrpcpb::Context {
+                    api_version: own.api_version,
+                    resolved_locks: own.resolved_locks,
+                    committed_locks: own.committed_locks,
+                    ..context
+                });
+            }
+
+            fn region_error(response: &mut Self::Response) -> Option<errorpb::Error> {
+                response.region_error.take().map(decode_error)
+            }
+
+            fn refusal(_response: &Self::Response) -> Option<String> {
+                None
+            }
+        }
+    )*};
+}
+
+ask!(
+    GetRequest => GetResponse,
+    BatchGetRequest => BatchGetResponse,
+    ScanRequest => ScanResponse,
+    PrewriteRequest => PrewriteResponse,
+    CommitRequest => CommitResponse,
+    BatchRollbackRequest => BatchRollbackResponse,
+    TxnHeartBeatRequest => TxnHeartBeatResponse,
+    CheckTxnStatusRequest => CheckTxnStatusResponse,
+    CheckSecondaryLocksRequest => CheckSecondaryLocksResponse,
+    PessimisticLockRequest => PessimisticLockResponse,
+    PessimisticRollbackRequest => PessimisticRollbackResponse,
+    ScanLockRequest => ScanLockResponse,
+    ResolveLockRequest => ResolveLockResponse,
+    DeleteRangeRequest => DeleteRangeResponse,
+);
+
+/// A region as it came, with plain bounds.
+pub fn decode_bounds(region: metapb::Region) -> metapb::Region {
+    let plain = |bound: Bytes| match memcomparable::decode(&bound) {
+        Some(key) => Bytes::from(key),
+        None => bound,
+    };
+    metapb::Region {
+        start_key: plain(region.start_key),
+        end_key: plain(region.end_key),
+        ..region
+    }
+}
+
+fn decode_error(mut error: errorpb::Error) -> errorpb::Error {
+    if let Some(changed) = &mut error.epoch_not_match {
+        let regions = std::mem::take(&mut changed.current_regions);
+        changed.current_regions = regions.into_iter().map(decode_bounds).collect();
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounds_are_plain_on_this_side() {
+        let encoded = |key: &str| Bytes::from(memcomparable::encode(key.as_bytes()));
+        let region = metapb::Region {
+            start_key: encoded("a key of more than eight bytes"),
+            end_key: Bytes::new(),
+            ..metapb::Region::default()
+        };
+        let error = errorpb::Error {
+            epoch_not_match: Some(errorpb::EpochNotMatch {
+                current_regions: vec![region],
+            }),
+            ..errorpb::Error::default()
+        };
+        let mut response = kvrpcpb::GetResponse {
+            region_error: Some(error),
+            ..kvrpcpb::GetResponse::default()
+        };
+        let error = kvrpcpb::GetRequest::region_error(&mut response).expect("an error");
+        let region = &error
+            .epoch_not_match
+            .expect("it says which")
+            .current_regions[0];
+        assert_eq!(region.start_key, "a key of more than eight bytes");
+        assert_eq!(region.end_key, "", "no end stays no end");
+    }
+
+    #[test]
+    fn what_the_reader_knows_stays_in_the_context() {
+        let mut request = kvrpcpb::GetRequest {
+            context: Some(kvrpcpb::Context {
+                resolved_locks: vec![7],
+                ..kvrpcpb::Context::default()
+            }),
+            ..kvrpcpb::GetRequest::default()
+        };
+        request.set_context(kvrpcpb::Context {
+            region_id: 5,
+            ..kvrpcpb::Context::default()
+        });
+        let context = request.context.expect("just set");
+        assert_eq!((context.region_id, context.resolved_locks), (5, vec![7]));
+    }
+}

@@ -1,0 +1,42 @@
+//! What every rule judges by.
+
+use std::time::Duration;
+
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use crate::state::Settings;
+use crate::view::{ClusterView, RegionView, StoreState};
+
+/// The cluster at a moment, as it is known, and the settings in force.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cluster<'a> {
+    pub(super) view: &'a ClusterView,
+    pub(super) settings: &'a Settings,
+    pub(super) now: Duration,
+}
+
+impl<'a> Cluster<'a> {
+    pub(crate) fn new(view: &'a ClusterView, settings: &'a Settings, now: Duration) -> Cluster<'a> {
+        Cluster {
+            view,
+            settings,
+            now,
+        }
+    }
+
+    /// What is known of a store.
+    pub(super) fn state(self, store: StoreId) -> StoreState {
+        self.view.store_state(store, self.settings, self.now)
+    }
+
+    /// See [`ClusterView::is_left_alone`].
+    pub(super) fn is_left_alone(self, region: &RegionView) -> bool {
+        self.view.is_left_alone(region, self.settings, self.now)
+    }
+
+    /// See [`ClusterView::is_avoided`].
+    pub(super) fn is_avoided(self, region: GroupId, store: StoreId) -> bool {
+        self.view.is_avoided(region, store, self.now)
+    }
+}

@@ -1,0 +1,146 @@
+//! `tinykv.security.Access`: users, roles and grants.
+
+use std::sync::Arc;
+
+use tinykv_access::{Change, Grant, Policy, Secret};
+use tinykv_node::security::Session;
+use tinykv_proto::security::access_server::Access;
+use tinykv_proto::security::{
+    ChangePolicyRequest, ChangePolicyResponse, GetPolicyRequest, GetPolicyResponse,
+};
+use tonic::{Request, Response, Status};
+
+use super::Service;
+use super::audit::Line;
+use crate::state::{Command, POLICY_FROM, Reply};
+
+/// Steps of one change.
+const STEPS_MAX: usize = 1024;
+
+#[tonic::async_trait]
+impl Access for Service {
+    async fn get_policy(
+        &self,
+        request: Request<GetPolicyRequest>,
+    ) -> Result<Response<GetPolicyResponse>, Status> {
+        let session = session(&request)?;
+        let policy = self.current_policy(session).await?;
+        let allowed = session.check_grant(&Grant::EVERYTHING);
+        allowed.map_err(|denial| session.refused("list users and roles", denial))?;
+        let encoded = match request.get_ref().known_revision {
+            Some(known) if known >= policy.revision => Vec::new(),
+            _ if session.is_process() => policy.encode(),
+            // A store that got no hashes would keep this revision without them.
+            _ if request
+                .get_ref()
+                .header
+                .as_ref()
+                .is_some_and(|it| it.sender_id != 0) =>
+            {
+                Policy::default().encode()
+            }
+            _ => {
+                let mut policy = Policy::clone(&policy);
+                policy
+                    .users
+                    .values_mut()
+                    .for_each(|user| user.secrets.fill(Secret::default()));
+                policy.encode()
+            }
+        };
+        Ok(Response::new(GetPolicyResponse {
+            header: Some(self.operator_header(request.get_ref().header.as_ref())?),
+            policy: encoded.into(),
+        }))
+    }
+
+    async fn change_policy(
+        &self,
+        request: Request<ChangePolicyRequest>,
+    ) -> Result<Response<ChangePolicyResponse>, Status> {
+        let (session, message) = (session(&request)?, request.get_ref());
+        let steps = Change::decode(&message.steps).filter(|it| (1..=STEPS_MAX).contains(&it.len()));
+        let steps = steps.ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "a change has 1 to {STEPS_MAX} steps that this release knows"
+            ))
+        })?;
+        let action = steps
+            .iter()
+            .map(Change::to_string)
+            .collect::<Vec<_>>()
+            .join("; ");
+        let _turn = self.shared.policy_turn.lock().await;
+        let policy = self.current_policy(session).await?;
+        let header = Some(self.operator_header(message.header.as_ref())?);
+        let mut needs = steps
+            .iter()
+            .filter_map(|step| step.needs(session.name().unwrap_or_default()));
+        let allowed = session
+            .check_known()
+            .and_then(|()| needs.try_for_each(|it| session.check_grant(&it)));
+        allowed.map_err(|denial| session.refused(&action, denial))?;
+        let mut line = Line::new(session.clone(), action);
+        let revised = self.revise(&policy, &steps, session).await;
+        line.end(revised.as_ref().err().map(Status::message));
+        Ok(Response::new(ChangePolicyResponse {
+            header,
+            revision: revised?,
+        }))
+    }
+}
+
+impl Service {
+    /// The policy in force, by which the session is judged from here on.
+    async fn current_policy(&self, session: &Session) -> Result<Arc<Policy>, Status> {
+        self.lead().await?;
+        let policy = self.group().state().read().policy();
+        session.guard().adopt(Arc::clone(&policy)).await;
+        Ok(policy)
+    }
+
+    /// Replicates the next revision and returns its number.
+    async fn revise(
+        &self,
+        policy: &Policy,
+        steps: &[Change],
+        session: &Session,
+    ) -> Result<u64, Status> {
+        let version = self.group().state().read().cluster_version();
+        if version < POLICY_FROM {
+            return Err(Status::failed_precondition(format!(
+                "users need cluster version {POLICY_FROM}, and {version} is in force: once all processes have \
+                 the new release, run `tinykv-ctl config set cluster_version {POLICY_FROM}`"
+            )));
+        }
+        let next = policy
+            .with(steps)
+            .map_err(|it| Status::invalid_argument(it.to_string()))?;
+        let is_administrator = session
+            .name()
+            .is_some_and(|name| next.is_administrator(name));
+        if next.is_enabled && !policy.is_enabled && !is_administrator {
+            return Err(Status::failed_precondition(
+                "enabling authentication would lock this caller out: connect over TLS with the certificate or \
+                 password of an administrator",
+            ));
+        }
+        let next = Arc::new(next);
+        // UNAVAILABLE would make the client send the change again.
+        let reply = self.execute(&Command::SetPolicy(Arc::clone(&next))).await;
+        if let Reply::Refused(refusal) =
+            reply.map_err(|status| Status::unknown(status.message()))?
+        {
+            return Err(Status::failed_precondition(refusal.to_string()));
+        }
+        session.guard().adopt(Arc::clone(&next)).await;
+        Ok(next.revision)
+    }
+}
+
+fn session<T>(request: &Request<T>) -> Result<&Session, Status> {
+    request
+        .extensions()
+        .get()
+        .ok_or_else(|| Status::internal("the request has no session"))
+}

@@ -1,0 +1,102 @@
+//! Which calls of operators change something, and their lines in the audit log.
+
+use tinykv_node::security::Session;
+use tinykv_proto::{pdpb, placement};
+use tonic::{Request, Response, Status};
+
+/// A request that may change the cluster.
+pub(super) trait Audited {
+    type Response;
+
+    /// The change that it asks for; `None` if it only looks.
+    fn change(&self) -> Option<String>;
+
+    /// Why the change was refused.
+    fn error(response: &Self::Response) -> Option<&str>;
+}
+
+/// Answers a call, and records its change with the outcome.
+pub(super) async fn audited<R: Audited, F>(
+    request: Request<R>,
+    answer: impl FnOnce(R) -> F,
+) -> Result<Response<R::Response>, Status>
+where
+    F: Future<Output = Result<R::Response, Status>>,
+{
+    let session = request.extensions().get::<Session>().cloned();
+    let mut line = session
+        .zip(request.get_ref().change())
+        .map(|(session, change)| Line::new(session, change));
+    let answered = answer(request.into_inner()).await;
+    if let Some(line) = &mut line {
+        line.end(
+            answered
+                .as_ref()
+                .map_or_else(|status| Some(status.message()), R::error),
+        );
+    }
+    answered.map(Response::new)
+}
+
+/// The line about one change. It is written when dropped, so a caller that hangs up does not escape it.
+pub(super) struct Line {
+    session: Session,
+    change: String,
+    error: Option<String>,
+}
+
+impl Line {
+    pub(super) fn new(session: Session, change: String) -> Line {
+        let error = Some("the caller left before the outcome was known".to_owned());
+        Line {
+            session,
+            change,
+            error,
+        }
+    }
+
+    pub(super) fn end(&mut self, error: Option<&str>) {
+        self.error = error.map(str::to_owned);
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        self.session.changed(&self.change, self.error.as_deref());
+    }
+}
+
+/// Messages have no type in common, but fields. None of these carries a value of a key.
+macro_rules! audited {
+    ($($package:ident::$request:ident => $response:ident, $changes:expr;)*) => {$(
+        impl Audited for $package::$request {
+            type Response = $package::$response;
+
+            fn change(&self) -> Option<String> {
+                let changes: fn(&Self) -> bool = $changes;
+                let fields = || format!("{:?}", Self { header: None, ..self.clone() });
+                changes(self).then(|| fields().replacen("Request { header: None,", " {", 1))
+            }
+
+            fn error(response: &Self::Response) -> Option<&str> {
+                Some(&response.header.as_ref()?.error.as_ref()?.message)
+            }
+        }
+    )*};
+}
+
+audited! {
+    placement::AddOperatorRequest => AddOperatorResponse, |_| true;
+    placement::CancelOperatorRequest => CancelOperatorResponse, |_| true;
+    placement::ConfigureRequest => ConfigureResponse, |it| !it.name.is_empty();
+    placement::DrainRequest => DrainResponse, |it| it.leaving() != placement::Leaving::Look;
+    placement::EvictLeadersRequest => EvictLeadersResponse, |it| it.eviction() != placement::Eviction::Look;
+    placement::ScatterRequest => ScatterResponse, |it| it.begin;
+    placement::LabelStoreRequest => LabelStoreResponse, |it| !it.labels.is_empty();
+    placement::ChangeMembersRequest => ChangeMembersResponse, |it| it.change.is_some();
+    placement::KeepPrefixRequest => KeepPrefixResponse, |it| it.keeping() != placement::Keeping::Look;
+    placement::RemoveTombstonesRequest => RemoveTombstonesResponse, |_| true;
+    pdpb::PutClusterConfigRequest => PutClusterConfigResponse, |_| true;
+    pdpb::UpdateGcSafePointRequest => UpdateGcSafePointResponse, |_| true;
+    pdpb::UpdateServiceGcSafePointRequest => UpdateServiceGcSafePointResponse, |_| true;
+}

@@ -1,0 +1,145 @@
+//! How far back transactional keys can be read, as TiKV's clients ask for it, and set it.
+
+use tinykv_proto::{etcdserverpb, pdpb};
+use tonic::{Request, Response, Status};
+
+use super::{Service, refusal, unavailable};
+use crate::state::{Command, HISTORY_FROM, Reply};
+
+/// Where older Go clients look for the safe point, behind a prefix if they use a keyspace. They refuse to read if
+/// they have not found it for 99 seconds.
+const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
+
+/// Under this name Go clients tell how far they collect. It is no hold: that would never end.
+const COLLECTOR: &str = "gc_worker";
+
+impl Service {
+    pub(super) async fn safe_point(
+        &self,
+        message: pdpb::GetGcSafePointRequest,
+    ) -> Result<pdpb::GetGcSafePointResponse, Status> {
+        self.lead().await?;
+        let history = self.group().state().read().history().clone();
+        let now_ms = self.group().time_ms();
+        let holds = history.holds.into_iter().filter_map(|(name, hold)| {
+            let (at, left_ms) = (hold.at, hold.until_ms.checked_sub(now_ms)?);
+            Some(pdpb::HistoryHold { name, at, left_ms })
+        });
+        Ok(pdpb::GetGcSafePointResponse {
+            header: Some(self.header(message.header.as_ref())?),
+            safe_point: history.safe_point,
+            cleared: history.cleared,
+            holds: holds.collect(),
+        })
+    }
+
+    pub(super) async fn raise_safe_point(
+        &self,
+        message: pdpb::UpdateGcSafePointRequest,
+    ) -> Result<pdpb::UpdateGcSafePointResponse, Status> {
+        let mut header = self.header(message.header.as_ref())?;
+        let command = self.raising(message.safe_point).await?;
+        let mut new_safe_point = 0;
+        match self.change_history(&command).await? {
+            Reply::History { safe_point, .. } => new_safe_point = safe_point,
+            Reply::Refused(why) => header = refusal(header, &why),
+            other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
+        }
+        Ok(pdpb::UpdateGcSafePointResponse {
+            header: Some(header),
+            new_safe_point,
+        })
+    }
+
+    /// Holds the history under the name of a service, for some seconds; none let it go.
+    pub(super) async fn hold_history(
+        &self,
+        message: pdpb::UpdateServiceGcSafePointRequest,
+    ) -> Result<pdpb::UpdateServiceGcSafePointResponse, Status> {
+        let mut header = self.header(message.header.as_ref())?;
+        let now_ms = self.group().time_ms();
+        let life_ms = u64::try_from(message.ttl)
+            .unwrap_or(0)
+            .saturating_mul(1_000);
+        let command = match message.service_id == COLLECTOR {
+            true => self.raising(message.safe_point).await?,
+            false => Command::HoldHistory {
+                name: String::from_utf8_lossy(&message.service_id).into_owned(),
+                at: message.safe_point,
+                until_ms: now_ms.saturating_add(life_ms),
+                now_ms,
+            },
+        };
+        let mut min_safe_point = 0;
+        match self.change_history(&command).await? {
+            Reply::History { readable_from, .. } => min_safe_point = readable_from,
+            Reply::Refused(why) => header = refusal(header, &why),
+            other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
+        }
+        Ok(pdpb::UpdateServiceGcSafePointResponse {
+            header: Some(header),
+            service_id: message.service_id,
+            ttl: message.ttl,
+            min_safe_point,
+        })
+    }
+
+    /// A store has ended all transactions that began before this timestamp.
+    pub(super) async fn on_cleared(&self, cleared: u64) {
+        if cleared > self.group().state().read().history().cleared {
+            let command = Command::ClearHistory { upto: cleared };
+            if let Err(status) = self.change_history(&command).await {
+                tracing::debug!("a cleared history was not noted: {}", status.message());
+            }
+        }
+    }
+
+    /// The command that raises the safe point. One from the future would refuse every transaction until then.
+    async fn raising(&self, safe_point: u64) -> Result<Command, Status> {
+        let leadership = self.lead().await?;
+        let drawn = self.leader_loop().draw_timestamps(&leadership, 1).await;
+        if safe_point > drawn.map_err(|error| unavailable(&error))?.version() {
+            let problem = format!("safe point {safe_point} is from the future");
+            return Err(Status::invalid_argument(problem));
+        }
+        let now_ms = self.group().time_ms();
+        Ok(Command::RaiseSafePoint { safe_point, now_ms })
+    }
+
+    async fn change_history(&self, command: &Command) -> Result<Reply, Status> {
+        let leadership = self.lead().await?;
+        let version = self.group().state().read().cluster_version();
+        if version < HISTORY_FROM {
+            return Err(Status::failed_precondition(format!(
+                "this needs cluster version {HISTORY_FROM}, and {version} is in force"
+            )));
+        }
+        let changed = self.group().propose(command, Some(leadership.term)).await;
+        changed.map_err(|error| unavailable(&error))
+    }
+}
+
+#[tonic::async_trait]
+impl etcdserverpb::kv_server::Kv for Service {
+    async fn range(
+        &self,
+        request: Request<etcdserverpb::RangeRequest>,
+    ) -> Result<Response<etcdserverpb::RangeResponse>, Status> {
+        self.lead().await?;
+        let key = request.into_inner().key;
+        let kvs: Vec<_> = match key.ends_with(SAFE_POINT_KEY) {
+            true => {
+                let safe_point = self.group().state().read().history().safe_point;
+                let value = safe_point.to_string().into();
+                vec![etcdserverpb::KeyValue { key, value }]
+            }
+            false => Vec::new(),
+        };
+        let cluster_id = self.cluster_id()?;
+        Ok(Response::new(etcdserverpb::RangeResponse {
+            header: Some(etcdserverpb::ResponseHeader { cluster_id }),
+            count: kvs.len() as i64,
+            kvs,
+        }))
+    }
+}

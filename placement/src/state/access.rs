@@ -1,0 +1,39 @@
+//! Users, roles and grants. The leader works out the next policy; the log only orders the revisions.
+
+use std::sync::Arc;
+
+use tinykv_access::Policy;
+use tinykv_replica::{Decoder, FormatError};
+
+use super::{Refusal, Reply, RowChange, State};
+
+/// The first cluster version whose members know the policy.
+pub const POLICY_FROM: u32 = 4;
+
+impl State {
+    /// Users, roles and grants.
+    pub fn policy(&self) -> Arc<Policy> {
+        Arc::clone(&self.policy)
+    }
+
+    pub(super) fn set_policy(
+        &mut self,
+        policy: Arc<Policy>,
+        changes: &mut Vec<RowChange>,
+    ) -> Result<Reply, Refusal> {
+        if policy.revision != self.policy.revision + 1 {
+            let what = "users or grants were changed at the same time: try again".to_owned();
+            return Err(Refusal::BadSettings { what });
+        }
+        changes.push(RowChange::put_policy(&policy));
+        self.policy = policy;
+        Ok(Reply::Done)
+    }
+}
+
+pub(super) fn decode_policy(from: &mut Decoder<'_>) -> Result<Arc<Policy>, FormatError> {
+    let policy = Policy::decode(&from.bytes()?);
+    policy
+        .map(Arc::new)
+        .ok_or_else(|| from.error("no policy of this release"))
+}

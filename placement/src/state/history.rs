@@ -1,0 +1,186 @@
+//! The history of transactional keys: how far back it can be read.
+//!
+//! Below the *safe point* nobody reads any more. Transactions that began before it and still have locks are ended
+//! then, wherever they are; once none is left, the history up to there is *cleared*, and stores let it go. Who needs
+//! it for longer holds it under a name of his own, for a limited time.
+
+use std::collections::BTreeMap;
+
+use tinykv_replica::{Decoder, Encoder};
+
+use super::rows::DecodeError;
+use super::{Refusal, Reply, RowChange, State};
+
+/// The first cluster version whose members know it.
+pub const HISTORY_FROM: u32 = 4;
+
+/// Most holds: all of them are one row.
+const HOLDS_MAX: usize = 1_000;
+
+/// Longest name of a hold in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// See the module. Timestamps are those of transactions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// Nobody reads below it.
+    pub safe_point: u64,
+    /// No transaction that began before it has a lock.
+    pub cleared: u64,
+    /// By name.
+    pub(crate) holds: BTreeMap<String, Hold>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// What is read.
+    pub(crate) at: u64,
+    /// When it ends by itself, in milliseconds since the Unix epoch.
+    pub(crate) until_ms: u64,
+}
+
+impl History {
+    /// The earliest timestamp that is held.
+    fn held(&self) -> Option<u64> {
+        self.holds.values().map(|hold| hold.at).min()
+    }
+
+    pub(super) fn encode(&self, out: &mut Encoder) {
+        out.u64(self.safe_point);
+        out.u64(self.cleared);
+        out.list(&self.holds, |out, (name, hold)| {
+            out.bytes(name);
+            out.u64(hold.at);
+            out.u64(hold.until_ms);
+        });
+    }
+
+    pub(super) fn decode(from: &mut Decoder<'_>) -> Result<History, DecodeError> {
+        let (safe_point, cleared) = (from.u64()?, from.u64()?);
+        let mut holds = BTreeMap::new();
+        for _ in 0..from.u32()? {
+            let name = from.text()?;
+            let (at, until_ms) = (from.u64()?, from.u64()?);
+            holds.insert(name, Hold { at, until_ms });
+        }
+        Ok(History {
+            safe_point,
+            cleared,
+            holds,
+        })
+    }
+}
+
+impl State {
+    /// How far back transactional keys can be read.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Raises the safe point, but not beyond what is held at this time.
+    pub(super) fn raise_safe_point(
+        &mut self,
+        wanted: u64,
+        now_ms: u64,
+        changes: &mut Vec<RowChange>,
+    ) -> Reply {
+        let before = self.history.clone();
+        let history = &mut self.history;
+        history.holds.retain(|_, hold| hold.until_ms > now_ms);
+        let wanted = history.held().map_or(wanted, |held| wanted.min(held));
+        history.safe_point = history.safe_point.max(wanted);
+        self.note_history(&before, changes)
+    }
+
+    /// No transaction from before this timestamp is left.
+    pub(super) fn clear_history(&mut self, upto: u64, changes: &mut Vec<RowChange>) -> Reply {
+        let before = self.history.clone();
+        let upto = upto.min(self.history.safe_point);
+        self.history.cleared = self.history.cleared.max(upto);
+        self.note_history(&before, changes)
+    }
+
+    /// Holds the history from this timestamp on, or lets it go if the time is over already.
+    pub(super) fn hold_history(
+        &mut self,
+        name: String,
+        at: u64,
+        (until_ms, now_ms): (u64, u64),
+        changes: &mut Vec<RowChange>,
+    ) -> Result<Reply, Refusal> {
+        let before = self.history.clone();
+        let history = &mut self.history;
+        history.holds.retain(|_, hold| hold.until_ms > now_ms);
+        if until_ms <= now_ms {
+            history.holds.remove(&name);
+            return Ok(self.note_history(&before, changes));
+        }
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            let what = format!("the name of a hold has 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Refusal::OutOfRange { what });
+        }
+        if history.holds.len() >= HOLDS_MAX && !history.holds.contains_key(&name) {
+            let what = format!("the history is held {HOLDS_MAX} times already");
+            return Err(Refusal::OutOfRange { what });
+        }
+        // What has gone cannot be held; the answer says so.
+        if at >= history.safe_point {
+            history.holds.insert(name, Hold { at, until_ms });
+        }
+        Ok(self.note_history(&before, changes))
+    }
+
+    fn note_history(&self, before: &History, changes: &mut Vec<RowChange>) -> Reply {
+        if self.history != *before {
+            changes.push(RowChange::put_history(&self.history));
+        }
+        let safe_point = self.history.safe_point;
+        Reply::History {
+            safe_point,
+            readable_from: self.history.held().unwrap_or(safe_point).max(safe_point),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn safe_point(reply: &Reply) -> u64 {
+        match reply {
+            Reply::History { safe_point, .. } => *safe_point,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_safe_point_rises_up_to_what_is_held() {
+        let (mut state, mut changes) = (State::default(), Vec::new());
+        assert_eq!(safe_point(&state.raise_safe_point(50, 1, &mut changes)), 50);
+        assert_eq!(safe_point(&state.raise_safe_point(40, 1, &mut changes)), 50);
+        let mut hold = |state: &mut State, at, until| {
+            let held = state.hold_history("backup".to_owned(), at, (until, 2), &mut changes);
+            held.expect("it is in range")
+        };
+        let reply = hold(&mut state, 40, 10);
+        assert!(
+            matches!(
+                reply,
+                Reply::History {
+                    readable_from: 50,
+                    ..
+                }
+            ),
+            "too late"
+        );
+        hold(&mut state, 60, 10);
+        let mut changes = Vec::new();
+        assert_eq!(safe_point(&state.raise_safe_point(90, 9, &mut changes)), 60);
+        assert_eq!(
+            safe_point(&state.raise_safe_point(90, 10, &mut changes)),
+            90
+        );
+        state.clear_history(95, &mut changes);
+        assert_eq!(state.history().cleared, 90);
+    }
+}

@@ -1,0 +1,60 @@
+//! The few facts of a certificate that TinyKV acts on.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
+
+/// The organizational unit (`OU`) that marks the certificate of a store or a placement member.
+pub const PROCESS_UNIT: &str = "tinykv-process";
+
+/// The last second that a date with four digits for the year can name.
+const SECONDS_MAX: i64 = 253_402_300_799;
+
+/// The subject and validity of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// Its common name, or else its first DNS name. Empty if it has neither, or several common names.
+    pub name: String,
+    /// Whether its subject has the unit [`PROCESS_UNIT`].
+    pub is_process: bool,
+    /// The start of its validity.
+    pub not_before: SystemTime,
+    /// The end of its validity.
+    pub not_after: SystemTime,
+}
+
+impl Certificate {
+    /// Reads a certificate in DER. Its signature is not checked.
+    pub fn parse(der: &[u8]) -> Option<Certificate> {
+        let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        let time = |time: ASN1Time| {
+            UNIX_EPOCH + Duration::from_secs(time.timestamp().clamp(0, SECONDS_MAX).unsigned_abs())
+        };
+        let mut units = certificate.subject().iter_organizational_unit();
+        Some(Certificate {
+            name: name(&certificate).unwrap_or_default().to_owned(),
+            is_process: units.any(|unit| unit.as_str() == Ok(PROCESS_UNIT)),
+            not_before: time(certificate.validity().not_before),
+            not_after: time(certificate.validity().not_after),
+        })
+    }
+}
+
+fn name<'a>(certificate: &'a X509Certificate<'a>) -> Option<&'a str> {
+    let mut names = certificate.subject().iter_common_name();
+    match (names.next(), names.next()) {
+        (Some(name), None) => name.as_str().ok(),
+        (Some(_), Some(_)) => None,
+        (None, _) => {
+            let others = certificate.subject_alternative_name().ok()??;
+            others
+                .value
+                .general_names
+                .iter()
+                .find_map(|name| match name {
+                    GeneralName::DNSName(name) => Some(*name),
+                    _ => None,
+                })
+        }
+    }
+}

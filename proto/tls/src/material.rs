@@ -1,0 +1,216 @@
+//! From PEM files to configurations of rustls, with every check that can be made before a connection.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+
+use crate::{Certificate, TlsError};
+
+/// Of a longer file the rest is not read. A system's whole bundle of authorities has a tenth of it.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+const VERSIONS: &str = "ring supports TLS 1.2 and 1.3";
+
+/// An authority, and a certificate with its key: their paths, or their contents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Files<T> {
+    pub(crate) authority: T,
+    pub(crate) identity: Option<(T, T)>,
+}
+
+/// Files that fit together.
+pub(crate) struct Material {
+    pub(crate) contents: Files<Vec<u8>>,
+    pub(crate) client: Arc<ClientConfig>,
+    /// `None` without a certificate.
+    pub(crate) server: Option<Arc<ServerConfig>>,
+    /// The own certificate first, then those between it and the authority.
+    pub(crate) chain: Vec<Certificate>,
+    pub(crate) authorities: Vec<Certificate>,
+}
+
+impl Files<PathBuf> {
+    pub(crate) fn read(&self) -> Result<Files<Vec<u8>>, TlsError> {
+        let authority = read(&self.authority)?;
+        let identity = match &self.identity {
+            Some((certificate, key)) => Some((read(certificate)?, read_private(key)?)),
+            None => None,
+        };
+        Ok(Files {
+            authority,
+            identity,
+        })
+    }
+
+    pub(crate) fn check(&self, contents: Files<Vec<u8>>) -> Result<Material, TlsError> {
+        #[expect(
+            deprecated,
+            reason = "it lacks post-quantum key exchange, but AWS-LC would add minutes to a first build"
+        )]
+        let provider = Arc::new(CryptoProvider {
+            // Without P-384: it is chosen wherever it is offered, and takes most of a handshake's time.
+            kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
+            ..ring::default_provider()
+        });
+        let (trusted, authorities) = certificates(&self.authority, &contents.authority)?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted);
+        let roots = Arc::new(roots);
+        // A client without a certificate may still bring a password.
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .allow_unauthenticated()
+            .build()
+            .map_err(|_| malformed(&self.authority, "authority"))?;
+        let client = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .expect(VERSIONS)
+            .with_root_certificates(roots);
+        let (mut client, server, chain) =
+            match self.identity.as_ref().zip(contents.identity.as_ref()) {
+                None => (client.with_no_client_auth(), None, Vec::new()),
+                Some((paths, (certificate, key))) => {
+                    let (encoded, chain) = certificates(&paths.0, certificate)?;
+                    self.verify(&paths.0, &encoded, &chain[0], verifier.as_ref())?;
+                    let own = Arc::new(SingleCertAndKey::from(pair(
+                        paths, encoded, key, &provider,
+                    )?));
+                    let mut server = ServerConfig::builder_with_provider(provider)
+                        .with_safe_default_protocol_versions()
+                        .expect(VERSIONS)
+                        .with_client_cert_verifier(verifier)
+                        .with_cert_resolver(own.clone());
+                    server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+                    server.session_storage = Arc::new(NoServerSessionStorage {});
+                    server.send_tls13_tickets = 0;
+                    (
+                        client.with_client_cert_resolver(own),
+                        Some(Arc::new(server)),
+                        chain,
+                    )
+                }
+            };
+        client.alpn_protocols = vec![b"h2".to_vec()];
+        client.resumption = Resumption::disabled();
+        let client = Arc::new(client);
+        Ok(Material {
+            contents,
+            client,
+            server,
+            chain,
+            authorities,
+        })
+    }
+
+    /// Judges the own certificate as the other side will, which could tell only an alert's number.
+    fn verify(
+        &self,
+        path: &Path,
+        chain: &[CertificateDer<'_>],
+        own: &Certificate,
+        verifier: &dyn ClientCertVerifier,
+    ) -> Result<(), TlsError> {
+        let (path, from, until) = (path.to_owned(), own.not_before, own.not_after);
+        if !(from..=until).contains(&SystemTime::now()) {
+            return Err(TlsError::OutsideValidity { path, from, until });
+        }
+        match verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()) {
+            Ok(_) => Ok(()),
+            Err(Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )) => Err(TlsError::OtherAuthority {
+                certificate: path,
+                authority: self.authority.clone(),
+            }),
+            Err(error) => Err(TlsError::Unsuited {
+                path,
+                cause: error.to_string(),
+            }),
+        }
+    }
+}
+
+/// Reads a file with a key or a secret.
+///
+/// # Errors
+/// It cannot be read, or users beyond its owner and its group have access.
+pub fn read_private(path: &Path) -> Result<Vec<u8>, TlsError> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        let metadata = path.metadata().map_err(|error| unreadable(path, &error))?;
+        if metadata.is_file() && metadata.permissions().mode() & 0o006 != 0 {
+            return Err(TlsError::Exposed {
+                path: path.to_owned(),
+            });
+        }
+    }
+    read(path)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(path, &error))?;
+    // Editors on Windows write a byte-order mark.
+    Ok(bytes
+        .strip_prefix(b"\xEF\xBB\xBF")
+        .unwrap_or(&bytes)
+        .to_vec())
+}
+
+/// All certificates of a file, at least one.
+fn certificates(
+    path: &Path,
+    pem: &[u8],
+) -> Result<(Vec<CertificateDer<'static>>, Vec<Certificate>), TlsError> {
+    let parsed = CertificateDer::pem_slice_iter(pem).map(|der| {
+        let der = der.ok()?;
+        Certificate::parse(&der).map(|certificate| (der, certificate))
+    });
+    let all: Option<(Vec<_>, Vec<_>)> = parsed.collect();
+    all.filter(|all| !all.0.is_empty())
+        .ok_or_else(|| malformed(path, "certificate"))
+}
+
+fn pair(
+    (certificate, key): &(PathBuf, PathBuf),
+    chain: Vec<CertificateDer<'static>>,
+    pem: &[u8],
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let no_key = || malformed(key, "unencrypted RSA, ECDSA or Ed25519 key");
+    let der = PrivateKeyDer::from_pem_slice(pem).map_err(|_| no_key())?;
+    CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
+        Error::InconsistentKeys(_) => TlsError::KeyMismatch {
+            certificate: certificate.clone(),
+            key: key.clone(),
+        },
+        _ => no_key(),
+    })
+}
+
+fn malformed(path: &Path, wanted: &'static str) -> TlsError {
+    TlsError::Malformed {
+        path: path.to_owned(),
+        wanted,
+    }
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> TlsError {
+    TlsError::Unreadable {
+        path: path.to_owned(),
+        cause: error.to_string(),
+    }
+}

@@ -1,0 +1,182 @@
+//! Certificates that follow their files, and the handshakes made with them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{CertificateError, Error};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_util::either::Either;
+
+use crate::material::{Files, Material};
+use crate::{Certificate, TlsError};
+
+/// A use of the files reads them again if the last look is older.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A certificate is named so long before it expires.
+const NOTICE: Duration = Duration::from_hours(30 * 24);
+
+/// A connection without or with TLS.
+pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// An authority to trust, and optionally a certificate to show. Cheap to clone.
+///
+/// The files are in PEM format. They may be replaced at any time: new connections use the new ones.
+#[derive(Clone)]
+pub struct Tls {
+    paths: Arc<Files<PathBuf>>,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    material: Arc<Material>,
+    looked_at: Instant,
+    /// Why the files as they are now are not in use.
+    problem: Option<TlsError>,
+}
+
+impl Tls {
+    /// Trusts the authorities in a file, and shows no certificate.
+    ///
+    /// # Errors
+    /// The file cannot be read or holds no certificate.
+    pub fn new(authority: impl Into<PathBuf>) -> Result<Tls, TlsError> {
+        Tls::load(Files {
+            authority: authority.into(),
+            identity: None,
+        })
+    }
+
+    /// Trusts the authorities in a file, and shows a certificate of one of them.
+    ///
+    /// # Errors
+    /// The files cannot be read or do not fit together, or the key is open to other users.
+    pub fn with_certificate(
+        authority: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Tls, TlsError> {
+        Tls::load(Files {
+            authority: authority.into(),
+            identity: Some((certificate.into(), key.into())),
+        })
+    }
+
+    fn load(paths: Files<PathBuf>) -> Result<Tls, TlsError> {
+        let material = Arc::new(paths.check(paths.read()?)?);
+        let state = State {
+            material,
+            looked_at: Instant::now(),
+            problem: None,
+        };
+        Ok(Tls {
+            paths: Arc::new(paths),
+            state: Arc::new(Mutex::new(state)),
+        })
+    }
+
+    /// The certificates in use: the own one first, the authorities last.
+    pub fn certificates(&self) -> Vec<Certificate> {
+        let material = self.material();
+        [&material.chain[..], &material.authorities[..]].concat()
+    }
+
+    /// Sentences without their subject, about certificates that expire within 30 days and about changed files
+    /// that could not be taken into use.
+    pub fn warnings(&self) -> Vec<String> {
+        let certificates = self.certificates().into_iter();
+        let expiring = certificates
+            .filter(|it| it.not_after < SystemTime::now() + NOTICE)
+            .map(|it| {
+                let end = humantime::format_rfc3339_seconds(it.not_after);
+                format!(
+                    "uses the certificate {:?}, which expires at {end}: replace its file",
+                    it.name
+                )
+            });
+        let problem = self.state.lock().problem.clone();
+        expiring
+            .chain(problem.map(|it| format!("keeps its former certificates, because {it}")))
+            .collect()
+    }
+
+    /// Answers a client's handshake. Returns its certificate, verified, if it showed one.
+    ///
+    /// # Errors
+    /// The handshake failed, or there is no own certificate.
+    pub async fn accept(&self, tcp: TcpStream) -> io::Result<(Stream, Option<Certificate>)> {
+        let config = self.material().server.clone();
+        let config = config.ok_or_else(|| io::Error::other("a server needs a certificate"))?;
+        let stream = TlsAcceptor::from(config).accept(tcp).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        let certificate = chain.and_then(|chain| Certificate::parse(chain.first()?));
+        Ok((Either::Right(Box::new(stream.into())), certificate))
+    }
+
+    /// Makes a client's handshake. The error has the kind `Unsupported` if the other side speaks no TLS.
+    pub(crate) async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<Stream> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(self.material().client.clone());
+        let error = match connector.connect(name, tcp).await {
+            Ok(stream) => return Ok(Either::Right(Box::new(stream.into()))),
+            Err(error) => error,
+        };
+        Err(
+            match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(Error::InvalidMessage(_)) => io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    "it does not speak TLS: start it with certificates, or connect without them",
+                ),
+                Some(Error::InvalidCertificate(
+                    CertificateError::UnknownIssuer | CertificateError::BadSignature,
+                )) => io::Error::other(format!(
+                    "its certificate is not of an authority in {}: give the cluster's authority",
+                    self.paths.authority.display()
+                )),
+                Some(Error::InvalidCertificate(cause)) => io::Error::other(format!(
+                    "its certificate is refused ({cause}): issue it a new one with --host {host}"
+                )),
+                _ => error,
+            },
+        )
+    }
+
+    fn material(&self) -> Arc<Material> {
+        let known = {
+            let mut state = self.state.lock();
+            if state.looked_at.elapsed() < LOOK_INTERVAL {
+                return state.material.clone();
+            }
+            state.looked_at = Instant::now();
+            state.material.clone()
+        };
+        let loaded = self.paths.read().and_then(|contents| {
+            let is_new = contents != known.contents;
+            is_new.then(|| self.paths.check(contents)).transpose()
+        });
+        let mut state = self.state.lock();
+        let former = std::mem::replace(&mut state.problem, loaded.as_ref().err().cloned());
+        match loaded {
+            Ok(Some(material)) => {
+                tracing::info!("loaded changed certificates");
+                state.material = Arc::new(material);
+            }
+            Err(problem) if state.problem != former => {
+                tracing::warn!("the former certificates stay in use: {problem}");
+            }
+            Ok(None) | Err(_) => {}
+        }
+        state.material.clone()
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.paths.fmt(f)
+    }
+}

@@ -1,0 +1,128 @@
+//! One grant: a level on a scope.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use tinykv_keys::{KeyspaceMode, prefixed_key};
+
+/// How much is allowed. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Read keys.
+    Read,
+    /// Write and delete keys.
+    Write,
+    /// Grant and revoke within the scope. On the cluster: manage users, stores, regions and settings.
+    Admin,
+}
+
+/// The keys that a grant is about, raw and transactional ones alike.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// All keys.
+    Cluster,
+    /// Keys outside keyspaces that begin with these bytes.
+    Prefix(Vec<u8>),
+    /// Keys of one keyspace.
+    Keyspace {
+        /// Its id.
+        id: u32,
+        /// The start of the keys within it; may be empty.
+        prefix: Vec<u8>,
+    },
+}
+
+/// The kinds of keys that are stored apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    /// Raw keys outside keyspaces.
+    Raw,
+    /// Raw keys behind the prefix of their keyspace.
+    KeyspaceRaw,
+    /// Transactional keys, with or without the prefix of a keyspace.
+    Transactional,
+}
+
+/// A level on a scope.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// How much is allowed.
+    pub level: Level,
+    /// On which keys.
+    pub scope: Scope,
+}
+
+impl Scope {
+    /// Whether every key of the other scope lies in this one.
+    pub fn contains(&self, other: &Scope) -> bool {
+        match (self, other) {
+            (Scope::Cluster, _) => true,
+            (Scope::Prefix(own), Scope::Prefix(other)) => other.starts_with(own),
+            (
+                Scope::Keyspace { id, prefix },
+                Scope::Keyspace {
+                    id: other,
+                    prefix: longer,
+                },
+            ) => id == other && longer.starts_with(prefix),
+            _ => false,
+        }
+    }
+
+    /// The start of its keys of a family, as requests carry them; `None` if it has no such keys.
+    pub(crate) fn prefix(&self, family: Family) -> Option<Cow<'_, [u8]>> {
+        match (self, family) {
+            (Scope::Cluster, _) => Some(Cow::Borrowed(&[])),
+            (Scope::Prefix(_), Family::KeyspaceRaw) | (Scope::Keyspace { .. }, Family::Raw) => None,
+            (Scope::Prefix(prefix), _) => Some(Cow::Borrowed(prefix)),
+            (Scope::Keyspace { id, prefix }, Family::KeyspaceRaw) => {
+                prefixed_key(KeyspaceMode::Raw, *id, prefix).map(Cow::Owned)
+            }
+            (Scope::Keyspace { id, prefix }, Family::Transactional) => {
+                prefixed_key(KeyspaceMode::Transactional, *id, prefix).map(Cow::Owned)
+            }
+        }
+    }
+}
+
+impl Grant {
+    /// The grant of an administrator of the cluster.
+    pub const EVERYTHING: Grant = Grant {
+        level: Level::Admin,
+        scope: Scope::Cluster,
+    };
+
+    /// Whether the other grant allows nothing beyond this one.
+    pub fn includes(&self, other: &Grant) -> bool {
+        self.level >= other.level && self.scope.contains(&other.scope)
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Level::Read => "read",
+            Level::Write => "write",
+            Level::Admin => "admin",
+        })
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |bytes: &[u8]| match str::from_utf8(bytes) {
+            Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+            _ => bytes.escape_ascii().to_string(),
+        };
+        write!(f, "{} on ", self.level)?;
+        match &self.scope {
+            Scope::Cluster => f.write_str("the cluster"),
+            Scope::Prefix(prefix) => write!(f, "`{}`", text(prefix)),
+            Scope::Keyspace { id, prefix } if prefix.is_empty() => write!(f, "keyspace {id}"),
+            Scope::Keyspace { id, prefix } => write!(f, "`{}` of keyspace {id}", text(prefix)),
+        }
+    }
+}

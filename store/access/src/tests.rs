@@ -1,0 +1,152 @@
+use core::net::IpAddr;
+use std::time::Duration;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+
+fn ada() -> Holder {
+    Holder::User("ada".to_owned())
+}
+
+fn on_prefix(level: Level, prefix: &[u8]) -> Change {
+    Change::Grant(
+        ada(),
+        Grant {
+            level,
+            scope: Scope::Prefix(prefix.to_vec()),
+        },
+    )
+}
+
+fn with_ada(steps: &[Change]) -> Result<Policy, Refusal> {
+    Policy::default().with(&[Change::Add(ada())])?.with(steps)
+}
+
+fn key(len_min: usize) -> impl Strategy<Value = Vec<u8>> {
+    vec(select(&[0, 1, 2, 255][..]), len_min..3)
+}
+
+fn step() -> impl Strategy<Value = Change> {
+    let mut steps = vec![Change::Enable, Change::Disable];
+    let (user, role) = ("ada".to_owned(), "staff".to_owned());
+    for holder in [ada(), Holder::Role(role.clone())] {
+        steps.push(Change::Grant(holder.clone(), Grant::EVERYTHING));
+        steps.push(Change::Revoke(holder.clone(), Grant::EVERYTHING));
+        steps.extend([Change::Add(holder.clone()), Change::Remove(holder)]);
+    }
+    steps.push(Change::Assign {
+        user: user.clone(),
+        role: role.clone(),
+    });
+    steps.push(Change::Unassign { user, role });
+    select(steps)
+}
+
+proptest! {
+    #[test]
+    fn a_range_is_granted_exactly_if_each_of_its_keys_is(
+        prefixes in vec(key(1), 0..8), lower in key(0), upper in key(0),
+    ) {
+        prop_assume!(upper.is_empty() || lower < upper);
+        let mut policy = with_ada(&[]).expect("a user");
+        for prefix in &prefixes {
+            policy = policy.with(&[on_prefix(Level::Read, prefix)]).unwrap_or(policy);
+        }
+        let rights = policy.rights("ada").expect("added");
+        let bytes = [0, 1, 2, 3, 255];
+        let pairs = bytes.iter().flat_map(|first| bytes.map(|second| vec![*first, second]));
+        let keys = pairs.chain(bytes.map(|it| vec![it])).chain([vec![]]);
+        let mut inside = keys.filter(|key| *key >= lower && (upper.is_empty() || *key < upper));
+        let expected = inside.all(|key| rights.has_key(Level::Read, Family::Raw, &key));
+        prop_assert_eq!(rights.has_range(Level::Read, Family::Raw, &lower, &upper), expected);
+        prop_assert!(!rights.has_range(Level::Write, Family::Raw, &lower, &upper));
+    }
+
+    #[test]
+    fn no_order_of_changes_removes_the_last_administrator(steps in vec(step(), 60)) {
+        let mut policy = Policy::default();
+        for step in steps {
+            policy = policy.with(&[step]).unwrap_or(policy);
+            prop_assert!(!policy.is_enabled || policy.is_administrator("ada"));
+            prop_assert_eq!(Policy::decode(&policy.encode()), Some(policy.clone()));
+        }
+    }
+}
+
+#[test]
+fn prefixes_and_keyspaces_do_not_reach_each_other() {
+    for prefix in [&b""[..], b"x", b"x\0\0\0a"] {
+        let refused = with_ada(&[on_prefix(Level::Read, prefix)]);
+        assert!(matches!(refused, Err(Refusal::Keyspaces(_))), "{refused:?}");
+    }
+    let scope = Scope::Keyspace {
+        id: 0,
+        prefix: b"a".to_vec(),
+    };
+    let in_keyspace = Change::Grant(
+        ada(),
+        Grant {
+            level: Level::Write,
+            scope,
+        },
+    );
+    let policy = with_ada(&[on_prefix(Level::Read, b"r"), in_keyspace]).expect("two grants");
+    let rights = policy.rights("ada").expect("added");
+    assert!(rights.has_key(Level::Write, Family::KeyspaceRaw, b"r\0\0\0a"));
+    assert!(rights.has_key(Level::Write, Family::Transactional, b"x\0\0\0a"));
+    assert!(!rights.has_key(Level::Read, Family::KeyspaceRaw, b"r\0\0\0b"));
+    assert!(!rights.has_key(Level::Write, Family::Raw, b"r\0\0\0a"));
+}
+
+#[test]
+fn only_a_higher_level_may_lie_inside_another_grant() {
+    let pair = |outer, inner| with_ada(&[on_prefix(outer, b"a/"), on_prefix(inner, b"a/b")]);
+    assert!(pair(Level::Read, Level::Write).is_ok());
+    assert!(matches!(
+        pair(Level::Write, Level::Read),
+        Err(Refusal::Overlap { .. })
+    ));
+}
+
+#[test]
+fn the_stored_form_stays_readable() {
+    let stored = br#"{"revision":2,"is_enabled":false,"users":{"ada":{"secrets":[],"grants":[{"level":"read","scope":{"prefix":[97]}}],"roles":[]}},"roles":{}}"#;
+    assert_eq!(
+        Policy::decode(stored),
+        with_ada(&[on_prefix(Level::Read, b"a")]).ok()
+    );
+}
+
+#[test]
+fn a_password_and_a_token_prove_only_their_own_secret() {
+    let token = Login::token("Zoë.b", &[7; 32]);
+    let secrets = [
+        Secret::new(token.as_bytes(), [1; 16]),
+        Secret::new(b"a:b", [2; 16]),
+    ];
+    let bearer = Login::from_header(format!("Bearer {token}").as_bytes()).expect("a token");
+    assert_eq!(
+        (&*bearer.user, bearer.verify(&secrets)),
+        ("Zoë.b", Some(secrets[0]))
+    );
+    let basic = Login::from_header(b"basic YWRhOmE6Yg==").expect("ada:a:b");
+    assert_eq!(basic.verify(&secrets), Some(secrets[1]));
+    assert_eq!(basic.verify(&secrets[..1]), None);
+    assert_eq!(format!("{basic:?}"), "Login(ada)");
+}
+
+#[test]
+fn guesses_slow_their_user_and_their_address_but_no_known_pair() {
+    let [home, guesser, other] = [1, 2, 3].map(|last| IpAddr::from([192, 0, 2, last]));
+    let (mut throttle, now, second) = (Throttle::default(), Duration::ZERO, Duration::from_secs(1));
+    throttle.on_success("ada", home);
+    (0..40).for_each(|_| throttle.on_failure("ada", guesser, now));
+    assert_eq!(throttle.wait("ada", other, now), second);
+    assert_eq!(throttle.wait("bo", guesser, now), second);
+    assert!(throttle.wait("ada", home, now).is_zero());
+    assert!(throttle.wait("bo", other, now).is_zero());
+    assert!(throttle.wait("ada", guesser, second).is_zero());
+}

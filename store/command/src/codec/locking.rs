@@ -1,0 +1,292 @@
+//! The encoding of commands, answers and records about locks on raw keys.
+//!
+//! ```text
+//! locking = 0 nonce:u64 count:u32 claim* | 1 owner count:u32 claim*
+//!         | 2 count:u32 (bytes serial:u64 intent)* | 3 owner decision:u8
+//!         | 4 owner committed:u8 count:u32 bytes* | 5 serial:u64
+//! answer  = 0 owner time:u64 count:u32 (serial:u64 optional)* | 1 count:u32 | 2 status:u8 | 3 | 4
+//! lock    = version:u8 serial:u64 owner intent
+//! record  = version:u8 serial:u64 nonce:u64 committed:u8 count:u32 bytes*
+//! owner   = bytes serial:u64
+//! claim   = bytes needs_payload:u8
+//! intent  = 0 | 1 bytes | 2
+//! ```
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::transaction::stored;
+use super::{CommandError, Input, VERSION, bytes_len, put_bytes, put_len, put_optional};
+use crate::locking::{
+    Answer, Blocker, Claim, Decision, Intent, Lock, Locking, Owner, Preparation, Record, Serial,
+    Status,
+};
+use crate::value::{PlacementTime, StoredValue, ValueError};
+
+/// By their numbers.
+const DECISIONS: [Decision; 4] = [
+    Decision::Ask,
+    Decision::Commit,
+    Decision::RollBack,
+    Decision::Forget,
+];
+const STATUSES: [Status; 3] = [Status::Open, Status::Committed, Status::Over];
+
+pub(super) fn len(command: &Locking) -> usize {
+    let keys: usize = command.keys().into_iter().map(bytes_len).sum();
+    let owner_len = |owner: &Owner| bytes_len(&owner.primary) + 8;
+    let rest = match command {
+        Locking::Begin { claims, .. } => 8 + 4 + claims.len(),
+        Locking::Lock { owner, claims } => owner_len(owner) + 4 + claims.len(),
+        Locking::Prepare(locks) => {
+            let each = locks.iter().map(|lock| match &lock.intent {
+                Intent::Put(stored) => 8 + 1 + bytes_len(stored),
+                Intent::Keep | Intent::Delete => 8 + 1,
+            });
+            4 + each.sum::<usize>()
+        }
+        Locking::Decide(..) => 8 + 1,
+        Locking::Finish { owner, .. } => owner_len(owner) + 1 + 4,
+        Locking::Clear(_) => 8,
+    };
+    1 + keys + rest
+}
+
+pub(super) fn put(out: &mut BytesMut, command: &Locking) {
+    let put_claim = |out: &mut BytesMut, claim: &Claim| {
+        put_bytes(out, &claim.key);
+        out.put_u8(claim.needs_payload.into());
+    };
+    match command {
+        Locking::Begin { nonce, claims } => {
+            out.put_u8(0);
+            out.put_u64_le(*nonce);
+            put_list(out, claims, put_claim);
+        }
+        Locking::Lock { owner, claims } => {
+            out.put_u8(1);
+            put_owner(out, owner);
+            put_list(out, claims, put_claim);
+        }
+        Locking::Prepare(locks) => {
+            out.put_u8(2);
+            put_list(out, locks, |out, lock| {
+                put_bytes(out, &lock.key);
+                out.put_u64_le(lock.serial.0);
+                put_intent(out, &lock.intent);
+            });
+        }
+        Locking::Decide(owner, decision) => {
+            out.put_u8(3);
+            put_owner(out, owner);
+            out.put_u8(*decision as u8);
+        }
+        Locking::Finish {
+            owner,
+            is_committed,
+            keys,
+        } => {
+            out.put_u8(4);
+            put_owner(out, owner);
+            out.put_u8((*is_committed).into());
+            put_list(out, keys, put_bytes);
+        }
+        Locking::Clear(serial) => {
+            out.put_u8(5);
+            out.put_u64_le(serial.0);
+        }
+    }
+}
+
+pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
+    let claim = |input: &mut Input| {
+        Ok(Claim {
+            key: input.bytes()?,
+            needs_payload: input.tag()?,
+        })
+    };
+    Ok(match input.u8()? {
+        0 => Locking::Begin {
+            nonce: input.u64()?,
+            claims: input.list(claim)?,
+        },
+        1 => Locking::Lock {
+            owner: owner(input)?,
+            claims: input.list(claim)?,
+        },
+        2 => Locking::Prepare(input.list(|input| {
+            Ok(Preparation {
+                key: input.bytes()?,
+                serial: Serial(input.u64()?),
+                intent: intent(input)?,
+            })
+        })?),
+        3 => Locking::Decide(owner(input)?, one_of(input, &DECISIONS)?),
+        4 => Locking::Finish {
+            owner: owner(input)?,
+            is_committed: input.tag()?,
+            keys: input.list(Input::bytes)?,
+        },
+        5 => Locking::Clear(Serial(input.u64()?)),
+        other => return Err(CommandError::Operation(other)),
+    })
+}
+
+impl Answer {
+    /// As it travels from store to store.
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        match self {
+            Answer::Locked { owner, time, found } => {
+                out.put_u8(0);
+                put_owner(&mut out, owner);
+                out.put_u64_le(time.0);
+                put_list(&mut out, found, |out, (serial, value)| {
+                    out.put_u64_le(serial.0);
+                    put_optional(out, value.as_ref().map(StoredValue::encode).as_ref());
+                });
+            }
+            Answer::Served(count) => {
+                out.put_u8(1);
+                put_len(&mut out, *count);
+            }
+            Answer::Status(status) => out.put_slice(&[2, *status as u8]),
+            Answer::LockLost => out.put_u8(3),
+            Answer::TooLong => out.put_u8(4),
+        }
+        out.freeze()
+    }
+
+    /// Decodes what [`Answer::encode`] made.
+    pub fn decode(input: &Bytes) -> Result<Answer, CommandError> {
+        let input = &mut Input(input.clone());
+        Ok(match input.u8()? {
+            0 => Answer::Locked {
+                owner: owner(input)?,
+                time: PlacementTime(input.u64()?),
+                found: input.list(|input| {
+                    let serial = Serial(input.u64()?);
+                    Ok((serial, input.optional()?.map(stored).transpose()?))
+                })?,
+            },
+            1 => Answer::Served(input.u32()? as usize),
+            2 => Answer::Status(one_of(input, &STATUSES)?),
+            3 => Answer::LockLost,
+            4 => Answer::TooLong,
+            other => return Err(CommandError::Operation(other)),
+        })
+    }
+}
+
+impl Lock {
+    /// The stored form.
+    pub fn encode(&self) -> Bytes {
+        let mut out = head(self.serial);
+        put_owner(&mut out, &self.owner);
+        put_intent(&mut out, &self.intent);
+        out.freeze()
+    }
+
+    /// Takes a stored form apart.
+    pub fn decode(stored: &Bytes) -> Result<Lock, ValueError> {
+        behind_head(stored, |serial, input| {
+            Ok(Lock {
+                serial,
+                owner: owner(input)?,
+                intent: intent(input)?,
+            })
+        })
+    }
+}
+
+impl Record {
+    /// The stored form.
+    pub fn encode(&self) -> Bytes {
+        let mut out = head(self.serial);
+        out.put_u64_le(self.nonce);
+        out.put_u8(self.is_committed.into());
+        put_list(&mut out, &self.keys, put_bytes);
+        out.freeze()
+    }
+
+    /// Takes a stored form apart.
+    pub fn decode(stored: &Bytes) -> Result<Record, ValueError> {
+        behind_head(stored, |serial, input| {
+            Ok(Record {
+                serial,
+                nonce: input.u64()?,
+                is_committed: input.tag()?,
+                keys: input.list(Input::bytes)?,
+            })
+        })
+    }
+}
+
+impl Blocker {
+    /// The lock or record that is stored at an engine key.
+    pub fn decode(engine_key: &[u8], stored: &Bytes) -> Result<Blocker, ValueError> {
+        let engine_key = Bytes::copy_from_slice(engine_key);
+        behind_head(stored, |serial, _| Ok(Blocker { engine_key, serial }))
+    }
+}
+
+/// What locks and records begin with.
+fn head(serial: Serial) -> BytesMut {
+    let mut out = BytesMut::new();
+    out.put_u8(VERSION);
+    out.put_u64_le(serial.0);
+    out
+}
+
+fn behind_head<T>(
+    stored: &Bytes,
+    rest: impl FnOnce(Serial, &mut Input) -> Result<T, CommandError>,
+) -> Result<T, ValueError> {
+    let mut input = Input(stored.clone());
+    match input.u8()? {
+        VERSION => Ok(rest(Serial(input.u64()?), &mut input)?),
+        other => Err(CommandError::Version(other).into()),
+    }
+}
+
+fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
+    put_len(out, items.len());
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn put_owner(out: &mut BytesMut, owner: &Owner) {
+    put_bytes(out, &owner.primary);
+    out.put_u64_le(owner.serial.0);
+}
+
+fn owner(input: &mut Input) -> Result<Owner, CommandError> {
+    Ok(Owner {
+        primary: input.bytes()?,
+        serial: Serial(input.u64()?),
+    })
+}
+
+fn put_intent(out: &mut BytesMut, intent: &Intent) {
+    match intent {
+        Intent::Keep => out.put_u8(0),
+        Intent::Put(stored) => put_optional(out, Some(stored)),
+        Intent::Delete => out.put_u8(2),
+    }
+}
+
+fn intent(input: &mut Input) -> Result<Intent, CommandError> {
+    match input.u8()? {
+        0 => Ok(Intent::Keep),
+        1 => {
+            let value = input.bytes()?;
+            stored(value.clone()).map(|_| Intent::Put(value))
+        }
+        2 => Ok(Intent::Delete),
+        other => Err(CommandError::Operation(other)),
+    }
+}
+
+fn one_of<T: Copy>(input: &mut Input, all: &[T]) -> Result<T, CommandError> {
+    let number = input.u8()?;
+    let known = all.get(usize::from(number)).copied();
+    known.ok_or(CommandError::Operation(number))
+}

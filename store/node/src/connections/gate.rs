@@ -1,0 +1,162 @@
+//! Every request passes here before its body is read: it needs an identity, a right and a place.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{HeaderMap, Request, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
+use subtle::ConstantTimeEq;
+use tinykv_access::Login;
+use tonic::Status;
+use tonic::body::Body;
+use tower_service::Service;
+
+use super::connection::{LastLogin, Origin};
+use super::places::Purpose;
+use crate::memory::Memory;
+use crate::security::rules::Need;
+use crate::security::{Denial, Session};
+
+/// How long a request waits unread while memory is short.
+const UNREAD_TIME_MAX: Duration = Duration::from_millis(800);
+
+/// Calls of gRPC's health service on a connection without an identity: each may stay open with its buffers.
+const HEALTH_CALLS_MAX: usize = 16;
+
+/// Hands the requests that may pass to the services, each with its [`Session`] as an extension.
+#[derive(Clone, Debug)]
+pub(crate) struct Gate {
+    pub(crate) router: Router,
+    pub(crate) memory: Option<Memory>,
+}
+
+impl Service<Request<Body>> for Gate {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        // A router is always ready.
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let mut router = self.router.clone();
+        let short = self
+            .memory
+            .as_ref()
+            .filter(|memory| memory.is_short())
+            .cloned();
+        Box::pin(async move {
+            let origin = request.extensions_mut().remove::<Arc<Origin>>();
+            let origin = origin.expect("the server tells each request its connection");
+            let (path, headers) = (request.uri().path(), request.headers());
+            let session = match origin.authorize(path, headers).await {
+                Ok(Some(session)) => session,
+                Ok(None) => return Ok(unknown_path(headers)),
+                Err(denial) => return Ok(denied(denial, headers)),
+            };
+            // A stranger stays silent, so it is the first to lose its place.
+            if session.check_known().is_ok() && !origin.place.allows(path) {
+                origin.place.connections.refused.inc();
+                return Ok(Status::unavailable("too many connections").into_http());
+            }
+            if let Some(memory) = short.filter(|_| Purpose::of(path) == Purpose::Client) {
+                Box::pin(memory.settled(UNREAD_TIME_MAX)).await;
+            }
+            // Where tonic looks for the address of the caller.
+            request.extensions_mut().insert(origin.addresses.clone());
+            request.extensions_mut().insert(session);
+            router.call(request).await
+        })
+    }
+}
+
+impl Origin {
+    /// The caller of a request; `None` if the path has no rule.
+    async fn authorize(&self, path: &str, headers: &HeaderMap) -> Result<Option<Session>, Denial> {
+        if !self.session.guard().has_tls() && self.session.guard().is_open() {
+            return Ok(Some(self.session.clone()));
+        }
+        let need = Need::of(path);
+        let session = match headers.get(header::AUTHORIZATION) {
+            Some(value) if need != Some(Need::Nothing) => Box::pin(self.log_in(value)).await?,
+            _ => self.session.clone(),
+        };
+        match session.check_known() {
+            Ok(()) => self.identified.cancel(),
+            Err(denial)
+                if need == Some(Need::Nothing)
+                    && is_grpc(headers)
+                    && self.health_calls.fetch_add(1, Ordering::Relaxed) >= HEALTH_CALLS_MAX =>
+            {
+                return Err(session.refused(path, denial));
+            }
+            Err(_) => {}
+        }
+        let checked = need.unwrap_or(Need::User).check(&session);
+        checked.map_err(|denial| session.refused(path, denial))?;
+        Ok(need.map(|_| session))
+    }
+
+    async fn log_in(&self, value: &header::HeaderValue) -> Result<Session, Denial> {
+        let mut last = self.login.lock().await;
+        let revision = self.session.guard().revision();
+        let same = last
+            .as_ref()
+            .filter(|it| it.header.as_bytes().ct_eq(value.as_bytes()).into());
+        match same.map(|it| (&it.verdict, it.revision == revision)) {
+            Some((Ok(session), _)) if session.check_known().is_ok() => return Ok(session.clone()),
+            // The same wrong secret again is no new guess.
+            Some((Err(Denial::WrongSecret), true)) => {
+                return Err(self.session.refused("login", Denial::WrongSecret));
+            }
+            _ => {}
+        }
+        let verdict = self
+            .session
+            .log_in(Login::from_header(value.as_bytes()))
+            .await;
+        last.insert(LastLogin {
+            header: value.clone(),
+            revision,
+            verdict,
+        })
+        .verdict
+        .clone()
+    }
+}
+
+/// `UNIMPLEMENTED` for gRPC, 404 for other clients.
+pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
+    match is_grpc(headers) {
+        true => Status::unimplemented("").into_http(),
+        false => (StatusCode::NOT_FOUND, "not found\n").into_response(),
+    }
+}
+
+fn denied(denial: Denial, headers: &HeaderMap) -> Response {
+    let sentence = format!("{denial}\n");
+    if is_grpc(headers) {
+        Status::from(denial).into_http()
+    } else if denial.is_about_rights() || denial == Denial::Unencrypted {
+        // A browser must not ask for a password that it would send in the clear.
+        (StatusCode::FORBIDDEN, sentence).into_response()
+    } else {
+        let challenge = [(
+            header::WWW_AUTHENTICATE,
+            "Basic realm=\"TinyKV\", charset=\"UTF-8\"",
+        )];
+        (StatusCode::UNAUTHORIZED, challenge, sentence).into_response()
+    }
+}
+
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}

@@ -1,0 +1,278 @@
+//! Background work on the engine: flushes, compactions, and passing on what they achieved.
+//!
+//! Nobody here looks for work again and again: the tree says when there may be some
+//! ([`tinykv_lsm::Changes`]). An idle process is to cost nothing.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use tinykv_engine::{Engine, EngineError, Job};
+use tinykv_env::Env;
+use tinykv_lsm::Changes;
+use tinykv_raft::{GroupId, LogIndex};
+use tinykv_replica::{Event, StateMachine};
+
+use crate::failure::Failure;
+use crate::fatal_errors::{FatalErrors, is_disk_full};
+use crate::flushed::FlushedIndexes;
+use crate::leader_priority::Shortage;
+use crate::pool::Pool;
+use crate::reserve::{Reserve, Usage};
+use crate::shards::Shards;
+use crate::spawn::Threads;
+use crate::throttle::Throttle;
+
+/// How long a worker without work waits for a change of the tree, and then looks all the same. Work
+/// of which no change tells is waited for by [`tinykv_lsm::Lsm::work_due_in`].
+const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// Not even then it looks sooner than after so long.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// How long a worker waits after a job that failed.
+const BACK_OFF: Duration = Duration::from_secs(1);
+/// How often flushed indexes and pressure are passed on, as long as they change.
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// How often free space is looked at.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often jobs of the pool that wait for space get another turn, in reports.
+const PATIENT_JOBS_REPORTS: u32 = 2;
+
+/// Told once: the process goes down.
+#[derive(Default)]
+struct ShutdownSignal {
+    sent: Mutex<bool>,
+    wake: Condvar,
+}
+
+impl ShutdownSignal {
+    fn send(&self) {
+        *self.sent.lock() = true;
+        self.wake.notify_all();
+    }
+
+    /// Waits; true once the process goes down.
+    fn wait(&self, patience: Duration) -> bool {
+        let mut sent = self.sent.lock();
+        if !*sent {
+            self.wake.wait_for(&mut sent, patience);
+        }
+        *sent
+    }
+
+    fn is_sent(&self) -> bool {
+        *self.sent.lock()
+    }
+}
+
+/// What workers may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    /// Flushes and merges of small tables only, so that none waits behind a long compaction.
+    Brief,
+    /// Whatever is most urgent.
+    Anything,
+}
+
+/// The threads that keep the engine in shape.
+pub(crate) struct Maintenance {
+    shutdown: Arc<ShutdownSignal>,
+    changes: Changes,
+}
+
+/// What the threads work with.
+#[derive(Clone)]
+pub(crate) struct MaintenanceParts {
+    pub(crate) env: Arc<dyn Env>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) engine: Engine,
+    pub(crate) throttle: Arc<Throttle>,
+    pub(crate) pool: Pool,
+    pub(crate) disk_reserve_bytes: u64,
+    pub(crate) fatal_errors: FatalErrors,
+}
+
+impl Maintenance {
+    /// Starts `workers` threads for jobs (one of them for brief ones alone) and one that reports.
+    pub(crate) fn start<S: StateMachine>(
+        threads: &Threads,
+        workers: usize,
+        parts: &MaintenanceParts,
+        shards: &Arc<Shards<S>>,
+    ) -> Result<Maintenance, Failure> {
+        let shutdown = Arc::new(ShutdownSignal::default());
+        let changes = parts.engine.lsm().changes();
+        for number in 0..workers.max(2) {
+            let duty = match number {
+                0 => Duty::Brief,
+                _ => Duty::Anything,
+            };
+            let (shutdown, parts) = (Arc::clone(&shutdown), parts.clone());
+            threads.spawn(format!("maintenance-{number}"), move || {
+                work(&shutdown, &parts, duty)
+            })?;
+        }
+        let (report_shutdown, parts) = (Arc::clone(&shutdown), parts.clone());
+        let shards = Arc::clone(shards);
+        threads.spawn("maintenance-report", move || {
+            let (env, throttle) = (Arc::clone(&parts.env), Arc::clone(&parts.throttle));
+            let mut reporter = Reporter::new(parts);
+            let mut shortage = Shortage::default();
+            while !report_shutdown.wait(REPORT_INTERVAL) {
+                let moved = reporter.report();
+                shards.flushed(&moved);
+                let now = env.now();
+                if let Some(leader_priority) = shortage.look(throttle.has_space(), now) {
+                    shards.broadcast(|| Event::SetLeaderPriority(leader_priority));
+                }
+                throttle.set_shortage(shortage.is_short(), shortage.is_lasting(now));
+                reporter.rest();
+            }
+        })?;
+        Ok(Maintenance { shutdown, changes })
+    }
+
+    /// Tells the threads to end after the job they are at.
+    pub(crate) fn stop(&self) {
+        self.shutdown.send();
+        self.changes.note();
+    }
+}
+
+fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
+    let lsm = parts.engine.lsm();
+    let changes = lsm.changes();
+    loop {
+        let seen = changes.count();
+        if shutdown.is_sent() {
+            return;
+        }
+        let job = match duty {
+            Duty::Anything => parts.engine.plan(),
+            Duty::Brief => parts.engine.plan_brief(),
+        };
+        match job.map(|job| run(shutdown, parts, duty, job)) {
+            None => {
+                let due = lsm.work_due_in().unwrap_or(LOOK_INTERVAL);
+                changes.wait(seen, due.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL));
+            }
+            Some(Ok(())) => {}
+            Some(Err(error)) if parts.fatal_errors.is_final(&error) => return,
+            Some(Err(error)) if is_disk_full(&error) => {
+                if !parts.throttle.disk_is_low() {
+                    tracing::warn!("engine maintenance waits for space: {error}");
+                }
+                parts.throttle.on_no_space();
+                shutdown.wait(BACK_OFF);
+            }
+            Some(Err(error)) => {
+                tracing::error!("engine maintenance failed and is tried again: {error}");
+                shutdown.wait(BACK_OFF);
+            }
+        }
+    }
+}
+
+fn run(
+    shutdown: &ShutdownSignal,
+    parts: &MaintenanceParts,
+    duty: Duty,
+    job: Job,
+) -> Result<(), EngineError> {
+    let kind = job.kind();
+    let begun = parts.env.now();
+    let report = job.run_paced(|pause| {
+        // Of brief work there is little, and somebody waits for it.
+        if !pause.is_zero() && duty == Duty::Anything {
+            shutdown.wait(pause);
+        }
+    })?;
+    tracing::debug!(
+        ?kind,
+        bytes_read = report.bytes_read,
+        bytes_written = report.bytes_written,
+        seconds = parts.env.now().saturating_sub(begun).as_secs_f64(),
+        "engine maintenance"
+    );
+    Ok(())
+}
+
+/// Looks at the engine and the disk, and says what changed.
+struct Reporter {
+    parts: MaintenanceParts,
+    reserve: Reserve,
+    changes: Changes,
+    flushed: FlushedIndexes,
+    /// When free space was looked at last.
+    space_checked: Option<Duration>,
+    reports: u32,
+    /// Whether nothing has to be reported before the tree changes.
+    is_quiet: bool,
+}
+
+impl Reporter {
+    fn new(parts: MaintenanceParts) -> Reporter {
+        Reporter {
+            changes: parts.engine.lsm().changes(),
+            reserve: Reserve::new(
+                Arc::clone(&parts.env),
+                &parts.data_dir,
+                parts.disk_reserve_bytes,
+            ),
+            parts,
+            flushed: FlushedIndexes::default(),
+            space_checked: None,
+            reports: 0,
+            is_quiet: false,
+        }
+    }
+
+    /// Applied indexes that became durable since the last report.
+    fn report(&mut self) -> BTreeMap<GroupId, LogIndex> {
+        let news = self.flushed.take_news(self.parts.engine.lsm());
+        let parts = &self.parts;
+        let pressure = parts.engine.lsm().pressure().fraction;
+        parts.throttle.set_pressure(pressure);
+        self.check_space();
+        let parts = &self.parts;
+        if self.reports.is_multiple_of(PATIENT_JOBS_REPORTS) {
+            parts.pool.again();
+        }
+        self.reports = self.reports.wrapping_add(1);
+        // What fills the active memtable makes no pressure as long as no other waits for its flush.
+        self.is_quiet = pressure <= 0.0
+            && parts.engine.lsm().statistics().immutable_memtables == 0
+            && !parts.pool.has_patient_jobs();
+        news
+    }
+
+    fn check_space(&mut self) {
+        let (parts, now) = (&self.parts, self.parts.env.now());
+        let is_due = |checked| now >= checked + SPACE_CHECK_INTERVAL;
+        if !self.space_checked.is_none_or(is_due) {
+            return;
+        }
+        self.space_checked = Some(now);
+        match parts.env.available_space(&parts.data_dir) {
+            Ok(available) => {
+                let levels = parts.engine.lsm().statistics().levels;
+                let is_low = self.reserve.check(Usage {
+                    available,
+                    stored: levels.iter().map(|level| level.bytes).sum(),
+                    found_none: parts.throttle.take_no_space(),
+                });
+                parts.throttle.set_disk_is_low(is_low);
+            }
+            Err(error) => tracing::warn!("cannot tell how much disk space is left: {error}"),
+        }
+    }
+
+    /// Waits until there may be something to report.
+    fn rest(&self) {
+        if let Some(seen) = self.flushed.seen().filter(|_| self.is_quiet) {
+            let patience = SPACE_CHECK_INTERVAL - REPORT_INTERVAL;
+            self.changes.wait(seen, patience);
+        }
+    }
+}

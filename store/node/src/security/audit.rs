@@ -1,0 +1,146 @@
+//! The audit log and the counters of refusals. A thread writes the file, so no request waits for a disk.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::Denial;
+use crate::failure::Failure;
+
+/// Lines that wait for the disk. Refusals take at most half, so a flood of them crowds out no change.
+const QUEUE_LINES_MAX: usize = 8192;
+/// A longer file is renamed to `FILE.1`, which replaces an earlier one.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Of a longer action the rest is left out: strangers choose paths.
+const ACTION_BYTES_MAX: usize = 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Audit {
+    /// `None` without a file.
+    lines: Option<mpsc::Sender<String>>,
+    refusals: Family<[(&'static str, &'static str); 1], Counter>,
+    lost: Counter,
+}
+
+impl Audit {
+    pub(super) fn open(path: Option<PathBuf>) -> Result<Audit, Failure> {
+        let mut audit = Audit::default();
+        let Some(path) = path else { return Ok(audit) };
+        let shown = path.display().to_string();
+        let failed =
+            |error| Failure::configuration(format!("cannot write the audit log {shown}: {error}"));
+        open(&path).map_err(failed)?;
+        let (lines, mut queue) = mpsc::channel::<String>(QUEUE_LINES_MAX);
+        let lost = audit.lost.clone();
+        // It ends with the guard, when the queue closes.
+        let write = move || {
+            let mut batch = Vec::new();
+            while queue.blocking_recv_many(&mut batch, QUEUE_LINES_MAX) > 0 {
+                if append(&path, &batch.concat()).is_err() {
+                    lost.inc_by(batch.len() as u64);
+                }
+                batch.clear();
+            }
+        };
+        std::thread::Builder::new()
+            .name("audit".to_owned())
+            .spawn(write)
+            .map_err(failed)?;
+        audit.lines = Some(lines);
+        Ok(audit)
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let help = "Connections, logins and requests refused for security's sake";
+        registry.register("tinykv_security_refusals", help, self.refusals.clone());
+        let help = "Lines that the audit log lacks because its disk was too slow or full";
+        registry.register("tinykv_audit_lines_lost", help, self.lost.clone());
+    }
+
+    pub(super) fn refusal(
+        &self,
+        address: SocketAddr,
+        user: Option<&str>,
+        action: &str,
+        denial: &Denial,
+    ) {
+        let reason = denial.reason();
+        self.refusals.get_or_create(&[("reason", reason)]).inc();
+        let line = json!({ "event": "refusal", "reason": reason, "error": denial.to_string() });
+        self.write(line, (address, user, action), QUEUE_LINES_MAX / 2);
+    }
+
+    /// Changes go to the ordinary log, too, where refusals cannot push them out.
+    pub(super) fn change(
+        &self,
+        address: SocketAddr,
+        user: Option<&str>,
+        action: &str,
+        error: Option<&str>,
+    ) {
+        if self.lines.is_some() {
+            tracing::info!(
+                user,
+                action = shortened(action),
+                error,
+                "administrative change"
+            );
+        }
+        self.write(
+            json!({ "event": "change", "error": error }),
+            (address, user, action),
+            0,
+        );
+    }
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the time is for people, as in the log"
+    )]
+    fn write(
+        &self,
+        mut line: Value,
+        (address, user, action): (SocketAddr, Option<&str>, &str),
+        reserve: usize,
+    ) {
+        let Some(lines) = &self.lines else { return };
+        line["time"] = json!(humantime::format_rfc3339_millis(SystemTime::now()).to_string());
+        (line["address"], line["user"]) = (json!(address), json!(user));
+        line["action"] = json!(shortened(action));
+        if lines.capacity() <= reserve || lines.try_send(format!("{line}\n")).is_err() {
+            self.lost.inc();
+        }
+    }
+}
+
+fn shortened(action: &str) -> &str {
+    &action[..action.floor_char_boundary(ACTION_BYTES_MAX)]
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(path)
+}
+
+/// Opens the file each time, so other programs may rotate it without a signal.
+fn append(path: &Path, lines: &str) -> io::Result<()> {
+    if path
+        .symlink_metadata()
+        .is_ok_and(|it| it.len() > FILE_BYTES_MAX)
+    {
+        fs::rename(path, path.with_added_extension("1"))?;
+    }
+    open(path)?.write_all(lines.as_bytes())
+}

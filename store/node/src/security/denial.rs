@@ -1,0 +1,67 @@
+//! Why a connection or a request is refused.
+
+use tonic::Status;
+
+/// A refusal for security's sake. Nothing was done. `Display` has no value and no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the sentences explain variants and fields")]
+pub enum Denial {
+    #[error("this address has {0} connections, the most allowed by --connections-per-address")]
+    TooManyConnections(usize),
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(String),
+    #[error("the connection showed no identity in time")]
+    Stranger,
+    #[error("TLS is required: connect with the cluster's authority (--tls-ca) and an identity")]
+    Unencrypted,
+    #[error("an identity is required: give a certificate, a user and its password, or a token")]
+    NoIdentity,
+    #[error(
+        "the user, password or token is wrong: an administrator can set a new one with `tinykv-ctl user password`"
+    )]
+    WrongSecret,
+    #[error("too many logins have failed: try again in a few seconds")]
+    TooManyAttempts,
+    #[error(
+        "the certificate names {0:?}, which is no user: an administrator can add it with `tinykv-ctl user add`"
+    )]
+    UnknownUser(String),
+    #[error(
+        "only stores and placement members make this call, with a certificate issued with --host"
+    )]
+    NoProcess,
+    #[error("user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`")]
+    NoGrant { user: String, lacks: String },
+}
+
+impl Denial {
+    /// Its label in metrics and in the audit log.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Denial::TooManyConnections(_) => "too_many_connections",
+            Denial::Handshake(_) => "handshake",
+            Denial::Stranger => "no_identity_in_time",
+            Denial::Unencrypted => "unencrypted",
+            Denial::NoIdentity => "no_identity",
+            Denial::WrongSecret => "wrong_secret",
+            Denial::TooManyAttempts => "too_many_attempts",
+            Denial::UnknownUser(_) => "unknown_user",
+            Denial::NoProcess => "no_process",
+            Denial::NoGrant { .. } => "no_grant",
+        }
+    }
+
+    /// Whether the caller is known and lacks a right.
+    pub fn is_about_rights(&self) -> bool {
+        matches!(self, Denial::NoProcess | Denial::NoGrant { .. })
+    }
+}
+
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Status {
+        match denial.is_about_rights() {
+            true => Status::permission_denied(denial.to_string()),
+            false => Status::unauthenticated(denial.to_string()),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! From a new TCP connection to a stream with a session.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::task::Poll;
+
+use parking_lot::Mutex;
+use tinykv_tls::Stream;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::session::Caller;
+use super::{Denial, Guard, STRANGER_TIME_MAX, Session};
+
+/// The default of `--connections-per-address` for a process with certificates.
+const PER_ADDRESS_DEFAULT: usize = 4096;
+
+/// The first byte of a TLS handshake. No request of HTTP or Redis begins with it.
+const HANDSHAKE: u8 = 0x16;
+
+/// Open connections by the address that they come from.
+pub(super) type Addresses = Mutex<BTreeMap<IpAddr, usize>>;
+
+/// A connection after its handshake.
+#[derive(Debug)]
+pub struct Accepted {
+    /// Its bytes.
+    pub stream: Stream,
+    /// Its caller, as far as the handshake shows.
+    pub session: Session,
+    _counted: Counted,
+}
+
+/// Counts a connection for its address until it is dropped.
+#[derive(Debug)]
+struct Counted(Arc<Guard>, IpAddr);
+
+impl Guard {
+    /// Makes the handshake, if the client begins one. A client that should have is let in without any right, so
+    /// that its first request can be answered with the reason.
+    pub async fn accept(self: Arc<Guard>, tcp: TcpStream) -> Option<Accepted> {
+        let address = tcp.peer_addr().ok()?;
+        let refuse = |denial| self.audit.refusal(address, None, "connect", &denial);
+        let counted = self.count(address.ip()).map_err(refuse).ok()?;
+        let (stream, caller) = self.shake_hands(tcp).await.map_err(refuse).ok()?;
+        let session = Session {
+            guard: self,
+            address,
+            caller,
+        };
+        Some(Accepted {
+            stream,
+            session,
+            _counted: counted,
+        })
+    }
+
+    /// How many handshakes a port has under way. One task makes them all, so that they cannot take more than a
+    /// task's share of the threads; the port's limit on connections bounds them.
+    pub fn handshakes_max(&self) -> usize {
+        if self.has_tls() { usize::MAX } else { 1 }
+    }
+
+    async fn shake_hands(&self, tcp: TcpStream) -> Result<(Stream, Caller), Denial> {
+        let Some(tls) = &self.tls else {
+            return Ok((Stream::Left(tcp), Caller::Unencrypted));
+        };
+        let mut first = [0];
+        let peeked = timeout(STRANGER_TIME_MAX, tcp.peek(&mut first)).await;
+        if peeked.is_err() && !self.is_open() {
+            return Err(Denial::Stranger);
+        }
+        if first != [HANDSHAKE] {
+            return Ok((Stream::Left(tcp), Caller::Unencrypted));
+        }
+        // The first step signs, which takes milliseconds with some keys. Handshakes take it in turn, other tasks
+        // run between two of them, and a client's time begins after its turn.
+        let turn = self.handshake_turn.lock().await;
+        tokio::task::yield_now().await;
+        let mut handshake = Box::pin(tls.accept(tcp));
+        let first_step = futures::poll!(&mut handshake);
+        drop(turn);
+        let shaken = match first_step {
+            Poll::Ready(shaken) => Ok(shaken),
+            Poll::Pending => timeout(STRANGER_TIME_MAX, handshake).await,
+        };
+        let shaken = shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let (stream, certificate) = shaken.map_err(|error| Denial::Handshake(error.to_string()))?;
+        let caller = match certificate {
+            None => Caller::Anonymous,
+            Some(it) if self.args.is_process(&it) => Caller::Process(it.name.into()),
+            Some(it) => Caller::Certified(it.name.into()),
+        };
+        Ok((stream, caller))
+    }
+
+    fn count(self: &Arc<Guard>, address: IpAddr) -> Result<Counted, Denial> {
+        let default = if self.has_tls() {
+            PER_ADDRESS_DEFAULT
+        } else {
+            usize::MAX
+        };
+        let max = self
+            .args
+            .connections_per_address
+            .map_or(default, NonZeroUsize::get);
+        let mut addresses = self.addresses.lock();
+        let count = addresses.entry(address).or_default();
+        if *count >= max {
+            return Err(Denial::TooManyConnections(max));
+        }
+        *count += 1;
+        Ok(Counted(Arc::clone(self), address))
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let mut addresses = self.0.addresses.lock();
+        if let Some(count @ 2..) = addresses.remove(&self.1) {
+            addresses.insert(self.1, count - 1);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Checks passwords and tokens, one at a time: strangers can take one core and one hash's memory, no more.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::hmac;
+use ring::rand::SystemRandom;
+use tinykv_access::{Login, Secret, Throttle};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Denial;
+
+/// How long a login waits for its turn.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Secrets that are remembered as proved; beyond it, all are forgotten.
+const PROVED_MAX: usize = 16_384;
+
+pub(super) struct Logins {
+    began: Instant,
+    /// Held during a hash, which is what makes logins take turns.
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    throttle: Throttle,
+    /// A quick hash of each password that was right, so that a pool of connections pays for Argon2 once.
+    proved: BTreeMap<Secret, hmac::Tag>,
+    /// The key of these hashes, known to this process alone.
+    key: hmac::Key,
+}
+
+impl Default for Logins {
+    fn default() -> Logins {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        let state = State {
+            throttle: Throttle::default(),
+            proved: BTreeMap::new(),
+            key: key.expect("the system gives random bytes"),
+        };
+        Logins {
+            began: Instant::now(),
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+}
+
+impl Logins {
+    /// The secret that a login proves. The throttle comes before the quick hash, which would otherwise answer
+    /// guesses at full speed.
+    pub(super) async fn verify(
+        &self,
+        login: Login,
+        secrets: Vec<Secret>,
+        address: IpAddr,
+    ) -> Result<Secret, Denial> {
+        let began = self.began;
+        let turn = async {
+            loop {
+                let state = Arc::clone(&self.state).lock_owned().await;
+                let wait = state.throttle.wait(&login.user, address, began.elapsed());
+                if wait.is_zero() {
+                    return state;
+                }
+                drop(state);
+                sleep(wait).await;
+            }
+        };
+        let mut state = timeout(WAIT_MAX, turn)
+            .await
+            .map_err(|_| Denial::TooManyAttempts)?;
+        // It runs to its end when the client hangs up, so each guess is counted.
+        let verified = tokio::task::spawn_blocking(move || {
+            let proved = state.prove(&login, &secrets);
+            match proved {
+                Some(_) => state.throttle.on_success(&login.user, address),
+                None => state
+                    .throttle
+                    .on_failure(&login.user, address, began.elapsed()),
+            }
+            proved
+        });
+        verified.await.ok().flatten().ok_or(Denial::WrongSecret)
+    }
+}
+
+impl State {
+    fn prove(&mut self, login: &Login, secrets: &[Secret]) -> Option<Secret> {
+        let fits = |tag: &hmac::Tag| hmac::verify(&self.key, &login.secret, tag.as_ref()).is_ok();
+        if let Some(secret) = secrets
+            .iter()
+            .find(|it| self.proved.get(it).is_some_and(fits))
+        {
+            return Some(*secret);
+        }
+        let secret = login.verify(secrets)?;
+        if self.proved.len() >= PROVED_MAX {
+            self.proved.clear();
+        }
+        self.proved
+            .insert(secret, hmac::sign(&self.key, &login.secret));
+        Some(secret)
+    }
+}
+
+impl fmt::Debug for Logins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Logins")
+    }
+}

@@ -1,0 +1,85 @@
+//! Tells operators how a process is protected: in its log, in its metrics and in `tinykv-ctl status`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::UNIX_EPOCH;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use tinykv_proto::security::protection_server::Protection;
+use tinykv_proto::security::{DescribeRequest, DescribeResponse};
+use tinykv_tls::Tls;
+use tonic::{Request, Response, Status};
+
+use super::Guard;
+
+impl Guard {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        self.audit.register(registry);
+        if let Some(tls) = &self.tls {
+            registry.register_collector(Box::new(Expiries(tls.clone())));
+        }
+    }
+
+    /// Sentences whose subject is the process.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let lacks = match (self.args.requires_tls(), self.policy.load().is_enabled) {
+            (_, true) => None,
+            (true, false) => Some(
+                "without authentication, so every certificate of the authority may do everything: run \
+                 `tinykv-ctl auth enable`",
+            ),
+            (false, false) => Some(
+                "without requiring TLS and authentication, so every program that reaches it may do everything: \
+                 see docs/security.md",
+            ),
+        };
+        let open = self
+            .exposed
+            .zip(lacks)
+            .map(|(address, lacks)| format!("listens on {address} {lacks}"));
+        open.into_iter()
+            .chain(self.tls.iter().flat_map(Tls::warnings))
+            .collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Protection for Guard {
+    async fn describe(
+        &self,
+        _: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeResponse>, Status> {
+        Ok(Response::new(DescribeResponse {
+            has_tls: self.has_tls(),
+            revision: self.revision(),
+            warnings: self.warnings(),
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct Expiries(Tls);
+
+impl Collector for Expiries {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut ends = BTreeMap::new();
+        for certificate in self.0.certificates() {
+            // The encoder writes labels as they are.
+            let name = certificate.name.replace(['\\', '"', '\n'], "_");
+            let end = ends.entry(name).or_insert(certificate.not_after);
+            *end = certificate.not_after.min(*end);
+        }
+        let help = "End of the validity of each certificate in use, in seconds since 1970";
+        let name = "tinykv_certificate_expiry_timestamp_seconds";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (name, end) in ends {
+            let seconds = end.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            ConstGauge::new(seconds).encode(family.encode_family(&[("certificate", name)])?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+//! The need of every RPC and page. A path without a rule is not served by a process with certificates.
+
+use tinykv_access::Grant;
+
+use super::{Denial, Session};
+
+/// The least that a caller has to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Nothing,
+    /// Any user. The service checks the keys or the changes in the request.
+    User,
+    Administrator,
+    Process,
+}
+
+impl Need {
+    pub(crate) fn of(path: &str) -> Option<Need> {
+        Some(match path.rsplit_once('/')? {
+            ("", "health") | ("/grpc.health.v1.Health", "Check" | "Watch") => Need::Nothing,
+
+            ("/tinykv.peer.Peer" | "/tinykv.placement.Members", _)
+            | ("/tinykv.store.Store", "RawLocking")
+            | ("/tinykv.check.Check", "ReplicaSum")
+            | ("/tinykv.placement.Placement", "ReportLockWaits")
+            | (
+                "/pdpb.PD",
+                "Bootstrap" | "AllocID" | "PutStore" | "StoreHeartbeat" | "RegionHeartbeat"
+                | "AskBatchSplit" | "ReportBatchSplit",
+            ) => Need::Process,
+
+            ("/tinykv.placement.Placement", "Overview" | "ListOperators") => Need::User,
+
+            ("/tinykv.placement.Placement", _)
+            | ("/tikvpb.Tikv", "SplitRegion")
+            | ("/tinykv.check.Check", "CheckRegion")
+            | ("/pdpb.PD", "UpdateGCSafePoint" | "UpdateServiceGCSafePoint" | "PutClusterConfig") => {
+                Need::Administrator
+            }
+
+            ("/tikvpb.Tikv" | "/tinykv.store.Store", _)
+            | ("", "metrics")
+            | ("/pd/api/v1", "regions")
+            | ("/etcdserverpb.KV", "Range")
+            | ("/keyspacepb.Keyspace", "LoadKeyspace")
+            | ("/tinykv.security.Access", "GetPolicy" | "ChangePolicy")
+            | ("/tinykv.security.Protection", "Describe")
+            | (
+                "/pdpb.PD",
+                "GetMembers" | "GetClusterInfo" | "Tso" | "GetRegion" | "GetPrevRegion"
+                | "GetRegionByID" | "ScanRegions" | "BatchScanRegions" | "QueryRegion" | "GetStore"
+                | "GetAllStores" | "IsBootstrapped" | "GetGCSafePoint" | "GetClusterConfig"
+                | "GetOperator",
+            ) => Need::User,
+
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn check(self, session: &Session) -> Result<(), Denial> {
+        match self {
+            Need::Nothing => Ok(()),
+            Need::User => session.check_known(),
+            Need::Administrator => session.check_grant(&Grant::EVERYTHING),
+            Need::Process => session.check_process(),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The file `POLICY` in a data directory: a process that starts while placement is away enforces it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tinykv_access::Policy;
+use tinykv_env::Env;
+
+use crate::failure::Failure;
+use crate::identity::{read_checked, write_checked};
+
+const FILE: &str = "POLICY";
+
+#[derive(Debug)]
+pub(super) struct SavedPolicy {
+    env: Arc<dyn Env>,
+    dir: PathBuf,
+    /// The revision in the file.
+    revision: Mutex<Option<u64>>,
+    /// Whether the last write failed. Held while the file is written.
+    has_failed: Mutex<bool>,
+}
+
+impl SavedPolicy {
+    /// Reads the file; without one the policy is empty.
+    pub(super) fn open(env: Arc<dyn Env>, dir: &Path) -> Result<(SavedPolicy, Policy), Failure> {
+        let policy = read(env.as_ref(), dir).map_err(|failure| {
+            Failure::storage(format!(
+                "{failure}; remove {FILE}, and the process gets the policy from placement again"
+            ))
+        })?;
+        let saved = SavedPolicy {
+            env,
+            dir: dir.to_owned(),
+            revision: Mutex::new(policy.as_ref().map(|policy| policy.revision)),
+            has_failed: Mutex::new(false),
+        };
+        Ok((saved, policy.unwrap_or_default()))
+    }
+
+    pub(super) fn revision(&self) -> Option<u64> {
+        *self.revision.lock()
+    }
+
+    /// Replaces an older policy, and waits for the disk.
+    pub(super) fn write(&self, policy: &Policy) {
+        let mut has_failed = self.has_failed.lock();
+        if self.revision() >= Some(policy.revision) {
+            return;
+        }
+        let text = String::from_utf8(policy.encode()).expect("JSON is text");
+        let written = write_checked(self.env.as_ref(), &self.dir, FILE, &text);
+        match &written {
+            Ok(()) => *self.revision.lock() = Some(policy.revision),
+            Err(error) if !*has_failed => tracing::warn!("cannot save the policy yet: {error}"),
+            Err(_) => {}
+        }
+        *has_failed = written.is_err();
+    }
+}
+
+fn read(env: &dyn Env, dir: &Path) -> Result<Option<Policy>, Failure> {
+    let unknown = || {
+        Failure::storage(format!(
+            "{} is of a later release",
+            dir.join(FILE).display()
+        ))
+    };
+    let text = read_checked(env, dir, FILE)?;
+    text.map(|text| Policy::decode(text.as_bytes()).ok_or_else(unknown))
+        .transpose()
+}

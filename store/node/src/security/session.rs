@@ -1,0 +1,197 @@
+//! The identity of one connection or request, and the checks made with it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, Secret};
+
+use super::{Denial, Guard};
+
+/// Bytes of a key that a refusal shows.
+const KEY_BYTES_SHOWN: usize = 64;
+
+/// A caller of this process. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Session {
+    pub(super) guard: Arc<Guard>,
+    pub(super) address: SocketAddr,
+    pub(super) caller: Caller,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Caller {
+    /// Without TLS, and so without an identity: a password is not looked at then.
+    Unencrypted,
+    Anonymous,
+    /// A store or a placement member.
+    Process(Arc<str>),
+    /// The name in a certificate.
+    Certified(Arc<str>),
+    /// A user, for as long as it has this secret.
+    LoggedIn(Arc<str>, Secret),
+}
+
+impl Session {
+    /// The guard of the process.
+    pub fn guard(&self) -> &Arc<Guard> {
+        &self.guard
+    }
+
+    /// The name that the caller has proved.
+    pub fn name(&self) -> Option<&str> {
+        match &self.caller {
+            Caller::Unencrypted | Caller::Anonymous => None,
+            Caller::Process(name) | Caller::Certified(name) | Caller::LoggedIn(name, _) => {
+                Some(name)
+            }
+        }
+    }
+
+    /// Whether the caller has the certificate of a store or a placement member.
+    pub fn is_process(&self) -> bool {
+        matches!(self.caller, Caller::Process(_))
+    }
+
+    /// The session of a caller that sends a password or a token; `None` stands for a malformed one. Where
+    /// everything is open, a login that cannot be checked changes nothing.
+    ///
+    /// # Errors
+    /// The login is wrong, or comes without TLS. The refusal is recorded.
+    pub async fn log_in(&self, login: Option<Login>) -> Result<Session, Denial> {
+        let policy = self.guard.policy.load_full();
+        let name = login.as_ref().map_or("", |login| &login.user);
+        // A name that no user has may be a password in the wrong place, so it is not recorded.
+        let (name, user) = policy.users.get_key_value(name).unzip();
+        let is_unencrypted = matches!(self.caller, Caller::Unencrypted);
+        let verified = match login {
+            _ if self.guard.is_open() && (is_unencrypted || user.is_none()) => {
+                return Ok(self.clone());
+            }
+            _ if is_unencrypted => Err(Denial::Unencrypted),
+            None => Err(Denial::WrongSecret),
+            Some(login) => {
+                let (name, secrets) = (Arc::from(&*login.user), user.map(|it| it.secrets.clone()));
+                let verified =
+                    self.guard
+                        .logins
+                        .verify(login, secrets.unwrap_or_default(), self.address.ip());
+                verified.await.map(|secret| Caller::LoggedIn(name, secret))
+            }
+        };
+        let name = name.map(String::as_str);
+        verified
+            .map(|caller| Session {
+                caller,
+                ..self.clone()
+            })
+            .inspect_err(|denial| {
+                self.guard
+                    .audit
+                    .refusal(self.address, name, "login", denial)
+            })
+    }
+
+    /// Refuses a caller that needs an identity and has none.
+    pub fn check_known(&self) -> Result<(), Denial> {
+        self.rights(&self.guard.policy.load()).map(drop)
+    }
+
+    /// Refuses all but stores and placement members.
+    pub fn check_process(&self) -> Result<(), Denial> {
+        match self.is_process() || self.guard.is_open() {
+            true => Ok(()),
+            false => self.check_known().and(Err(Denial::NoProcess)),
+        }
+    }
+
+    /// Refuses a caller without a grant that includes this one.
+    pub fn check_grant(&self, grant: &Grant) -> Result<(), Denial> {
+        self.check(|rights| (!rights.includes(grant)).then(|| grant.to_string()))
+    }
+
+    /// Refuses a caller that lacks a level on any of these keys.
+    pub fn check_keys(
+        &self,
+        level: Level,
+        family: Family,
+        keys: impl IntoIterator<Item: AsRef<[u8]>>,
+    ) -> Result<(), Denial> {
+        self.check(|rights| {
+            let key = keys
+                .into_iter()
+                .find(|key| !rights.has_key(level, family, key.as_ref()))?;
+            Some(format!("{level} on key {}", shown(key.as_ref(), "``")))
+        })
+    }
+
+    /// Refuses a caller that lacks a level on any part of a range. An empty `upper` is no bound.
+    pub fn check_range(
+        &self,
+        level: Level,
+        family: Family,
+        lower: &[u8],
+        upper: &[u8],
+    ) -> Result<(), Denial> {
+        self.check(|rights| {
+            (!rights.has_range(level, family, lower, upper)).then(|| {
+                let (lower, upper) = (shown(lower, "the first key"), shown(upper, "the last"));
+                format!("{level} on the whole range from {lower} to {upper}")
+            })
+        })
+    }
+
+    /// Counts a refusal and writes it to the audit log.
+    pub fn refused(&self, action: &str, denial: Denial) -> Denial {
+        self.guard
+            .audit
+            .refusal(self.address, self.name(), action, &denial);
+        denial
+    }
+
+    /// Writes an administrative change to the audit log, with its error if it failed.
+    pub fn changed(&self, action: &str, error: Option<&str>) {
+        self.guard
+            .audit
+            .change(self.address, self.name(), action, error);
+    }
+
+    fn check(&self, lacks: impl FnOnce(Rights<'_>) -> Option<String>) -> Result<(), Denial> {
+        match self.rights(&self.guard.policy.load())?.and_then(lacks) {
+            None => Ok(()),
+            Some(lacks) => Err(Denial::NoGrant {
+                user: self.name().unwrap_or_default().to_owned(),
+                lacks,
+            }),
+        }
+    }
+
+    /// The rights that limit the caller; `None` if nothing does.
+    fn rights<'a>(&self, policy: &'a Policy) -> Result<Option<Rights<'a>>, Denial> {
+        let has = |name: &str, secret| {
+            policy
+                .users
+                .get(name)
+                .is_some_and(|it| it.secrets.contains(secret))
+        };
+        match &self.caller {
+            _ if !policy.is_enabled && !self.guard.args.requires_tls() => Ok(None),
+            Caller::Process(_) => Ok(None),
+            Caller::Unencrypted => Err(Denial::Unencrypted),
+            Caller::Anonymous => Err(Denial::NoIdentity),
+            Caller::LoggedIn(name, secret) if !has(name, secret) => Err(Denial::WrongSecret),
+            _ if !policy.is_enabled => Ok(None),
+            Caller::Certified(name) | Caller::LoggedIn(name, _) => policy
+                .rights(name)
+                .map(Some)
+                .ok_or_else(|| Denial::UnknownUser(name.to_string())),
+        }
+    }
+}
+
+fn shown(key: &[u8], if_empty: &str) -> String {
+    match key.len() {
+        0 => if_empty.to_owned(),
+        1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),
+        _ => format!("`{}…`", key[..KEY_BYTES_SHOWN].escape_ascii()),
+    }
+}

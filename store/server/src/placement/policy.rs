@@ -1,0 +1,69 @@
+//! Keeps a store's copy of the policy up to date. While placement is away, the last one stays in force.
+
+use std::sync::Arc;
+
+use tinykv_access::Policy;
+use tinykv_node::process::Stop;
+use tinykv_node::security::{FOLLOW_INTERVAL, Guard};
+use tinykv_proto::security::GetPolicyRequest;
+use tinykv_tls::Credentials;
+
+use super::{CallError, Placement};
+
+impl Placement {
+    /// The certificates of this store.
+    pub fn credentials(&self) -> &Credentials {
+        self.link.credentials()
+    }
+
+    /// Gets the policy before the store serves. A store that has never had one waits for placement, because it
+    /// cannot know whom to refuse. False when the store is to stop before that.
+    pub(crate) async fn first_policy(
+        &self,
+        guard: &Arc<Guard>,
+        stop: &Stop,
+    ) -> Result<bool, CallError> {
+        if !guard.has_tls()
+            || self.fetch_policy(guard).await.is_ok()
+            || guard.saved_revision().is_some()
+        {
+            return Ok(true);
+        }
+        let fetched = self.insist(stop, || self.fetch_policy(guard)).await;
+        Ok(fetched.transpose()?.is_some())
+    }
+
+    /// Follows the policy until the store stops.
+    pub(crate) async fn follow_policy(self: Arc<Placement>, guard: Arc<Guard>, stop: Stop) {
+        let follow = async {
+            while guard.has_tls() {
+                tokio::time::sleep(FOLLOW_INTERVAL).await;
+                if let Err(error) = self.fetch_policy(&guard).await {
+                    tracing::debug!("cannot look for a newer policy: {error}");
+                }
+            }
+        };
+        tokio::select! {
+            () = follow => {}
+            () = stop.requested() => {}
+        }
+    }
+
+    async fn fetch_policy(&self, guard: &Arc<Guard>) -> Result<(), CallError> {
+        let request = GetPolicyRequest {
+            header: None,
+            known_revision: guard.saved_revision(),
+        };
+        let policy = match self.link.call(request).await {
+            Ok(answer) if answer.policy.is_empty() => return Ok(()),
+            Ok(answer) => Policy::decode(&answer.policy).ok_or_else(|| CallError::NoAnswer {
+                cause: "its policy is of a later release".to_owned(),
+            })?,
+            // An older release has no users.
+            Err(CallError::Unsupported) => Policy::default(),
+            Err(error) => return Err(error),
+        };
+        guard.adopt(Arc::new(policy)).await;
+        Ok(())
+    }
+}

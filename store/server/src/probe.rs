@@ -1,0 +1,24 @@
+//! Counts rare paths that no message shows, so that the simulator can tell whether its seeds take them.
+
+use std::cell::RefCell;
+
+thread_local! {
+    /// `None` on every thread but the simulator's.
+    static HITS: RefCell<Option<Vec<&'static str>>> = const { RefCell::new(None) };
+}
+
+/// Notes that a rare path was taken.
+pub(crate) fn hit(name: &'static str) {
+    HITS.with_borrow_mut(|hits| {
+        if let Some(hits) = hits {
+            hits.push(name);
+        }
+    });
+}
+
+/// Runs `work` and returns the rare paths that it took on this thread.
+pub fn collect<T>(work: impl FnOnce() -> T) -> (T, Vec<&'static str>) {
+    HITS.set(Some(Vec::new()));
+    let outcome = work();
+    (outcome, HITS.take().unwrap_or_default())
+}

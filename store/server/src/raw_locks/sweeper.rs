@@ -1,0 +1,167 @@
+//! Ends the transactions whose coordinators have died, and notes when a region has no locks any more.
+//!
+//! The age of a lock counts from when this store first saw it as leader, so no clocks are compared. Ending a living
+//! transaction too early only makes it fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{Lsm, LsmError};
+use tinykv_replica::Region;
+
+use super::{FINISH_TIME_MAX, Participants, published};
+use crate::collect::{look, propose};
+use crate::command::Operation;
+use crate::command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
+use crate::platform::Platform;
+use crate::reporting::Reporting;
+use crate::space;
+
+/// Sweeps in the life of a lock.
+const SWEEPS_PER_LIFE: u32 = 4;
+
+/// A transaction lives so much longer for each key, which may lie in a region of its own.
+const LIFE_PER_KEY: Duration = Duration::from_millis(5);
+
+/// Records, and locks, of a region that one sweep looks at.
+const FOUND_MAX: usize = 16 << 10;
+
+/// Transactions that are being ended at the same time.
+const ENDING_MAX: usize = 256;
+
+/// What a transaction has in the regions that this store leads.
+#[derive(Default)]
+struct Remains {
+    /// All its keys, if the record is here.
+    all_keys: Vec<Bytes>,
+    /// Its locked keys, by region.
+    locked: Vec<Vec<Bytes>>,
+}
+
+/// Sweeps until it is told to stop.
+pub(crate) async fn run(reporting: Reporting) {
+    let (platform, life) = (&reporting.platform, reporting.intervals.raw_lock_life);
+    let mut first_seen = BTreeMap::<Owner, Duration>::new();
+    let (mut tasks, mut ending) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut pause = platform.sleep(life / SWEEPS_PER_LIFE);
+    loop {
+        tokio::select! {
+            biased;
+            () = reporting.stop.requested() => return,
+            Some(owner) = tasks.next() => {
+                ending.remove(&owner);
+                continue;
+            }
+            () = &mut pause => pause = platform.sleep(life / SWEEPS_PER_LIFE),
+        }
+        let found = sweep(platform).await;
+        let now = platform.now();
+        first_seen.retain(|owner, _| found.contains_key(owner));
+        for (owner, remains) in found {
+            let since = *first_seen.entry(owner.clone()).or_insert(now);
+            let is_old = now >= since + life + LIFE_PER_KEY * remains.all_keys.len() as u32;
+            if is_old && ending.len() < ENDING_MAX && ending.insert(owner.clone()) {
+                tasks.push(end(Arc::clone(platform), owner, remains));
+            }
+        }
+    }
+}
+
+/// Looks through the regions that are led here and may have locks.
+async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
+    let mut all = BTreeMap::<Owner, Remains>::new();
+    for entry in platform.directory().all() {
+        // The epoch before the serial, and both before the snapshot: the command holds for what was seen.
+        let (view, machine) = (entry.view(), published(&entry));
+        let Some(state) = view
+            .state
+            .as_ref()
+            .filter(|_| view.leads && machine.may_have_locks())
+        else {
+            continue;
+        };
+        let Some(found) = look(platform, &state.region, find).await else {
+            continue;
+        };
+        // A peer that lost its data meanwhile has left the directory before.
+        let current = platform.directory().group(entry.group());
+        if found.is_empty() && current.is_some_and(|current| Arc::ptr_eq(&current, &entry)) {
+            clear(platform, state.region.clone(), machine.locked);
+        }
+        for (owner, here) in found {
+            let remains = all.entry(owner).or_default();
+            remains.all_keys.extend(here.all_keys);
+            remains.locked.extend(here.locked);
+        }
+    }
+    all
+}
+
+fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, Remains>, LsmError> {
+    let snapshot = lsm.snapshot();
+    let mut found = BTreeMap::<Owner, Remains>::new();
+    for kind in [Kind::RawRecord, Kind::RawLock] {
+        let Some(range) = engine::region_range(kind, &space::bounds(region)) else {
+            continue;
+        };
+        let mut iter = snapshot.iter(&range.start, &range.end)?;
+        let mut count = 0;
+        while count < FOUND_MAX && iter.next()? {
+            count += 1;
+            let key = Bytes::copy_from_slice(&iter.key()[1..]);
+            if kind == Kind::RawRecord {
+                if let Ok(Record { serial, keys, .. }) = Record::decode(&iter.value()) {
+                    let owner = Owner {
+                        primary: key,
+                        serial,
+                    };
+                    found.entry(owner).or_default().all_keys = keys;
+                }
+            } else if let Ok(lock) = Lock::decode(&iter.value()) {
+                let locked = &mut found.entry(lock.owner).or_default().locked;
+                locked.resize_with(1, Vec::new);
+                locked[0].push(key);
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn clear(platform: &Arc<dyn Platform>, region: Region, upto: Serial) {
+    let proposer = Arc::clone(platform);
+    let clear = async move {
+        let operation = Operation::Locking(Locking::Clear(upto));
+        propose(proposer.as_ref(), &region, operation).await;
+    };
+    platform.spawn("clear", Box::pin(clear));
+}
+
+/// Only the store that has the record ends a transaction; others make their locks follow it.
+async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Owner {
+    let participants = Participants {
+        deadline: platform.now() + FINISH_TIME_MAX,
+        own: None,
+        platform,
+    };
+    let Remains {
+        all_keys,
+        mut locked,
+    } = remains;
+    let _tried_again_by_the_next_sweep = match all_keys.is_empty() {
+        false => {
+            // The keys here do not wait for a region before them that is down.
+            locked.push(all_keys);
+            participants.end(&owner, Status::Open, &locked).await
+        }
+        true => match participants.decide(&owner, Decision::Ask).await {
+            Ok(status) => participants.finish(&owner, status, &locked).await,
+            Err(error) => Err(error),
+        },
+    };
+    owner
+}

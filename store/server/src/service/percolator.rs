@@ -1,0 +1,325 @@
+//! Transactions over all regions: what a request for one region does.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::traffic::Traffic;
+use tinykv_replica::Region;
+use tinykv_transaction::answer::{Answer, Refusal};
+use tinykv_transaction::command::Prewrite;
+use tinykv_transaction::record::Lock;
+use tinykv_transaction::{Command, Reader};
+
+use super::call::Destination;
+use super::read::First;
+use super::{Calls, Failed, load};
+use crate::checks::RegionError;
+use crate::command::{Operation, Reply};
+use crate::commits::Wanted;
+use crate::limits::{self, Refused};
+use crate::raw::plan;
+use crate::raw::read::{Order, Unanswered, View};
+use crate::space::{self, Space};
+use crate::value::PlacementTime;
+use crate::versions::{KeyRange, Shown};
+
+/// Keys that one log entry decides about where a request may name any number. Each of them is looked up when
+/// the entry is applied.
+const KEYS_MAX: usize = 1024;
+
+/// The outcome of a command, or why it changed nothing.
+pub(super) type Outcome = Result<Answer, Vec<Refusal>>;
+
+impl Calls {
+    /// What one key shows.
+    pub(super) async fn see(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        key: Bytes,
+    ) -> Result<Shown, Failed> {
+        let mut shown = self.see_all(to, reader, vec![key]).await?;
+        Ok(shown.pop().map_or(Shown::Nothing, |(_, shown)| shown))
+    }
+
+    /// What each of some keys shows.
+    pub(super) async fn see_all(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
+        check_keys(to.space, &keys)?;
+        let wanted = Wanted::Keys(keys.clone());
+        self.await_commits(to, reader.version, &wanted).await?;
+        let asked = keys.clone();
+        let read = move |view: &View<'_>| -> Result<Vec<_>, Unanswered> {
+            view.check_version(reader.version)?;
+            let mut bytes = 0;
+            let see = |key: &Bytes| {
+                let shown = view.see(&reader, key)?;
+                if let Shown::Value(value, _) = &shown {
+                    bytes += key.len() + value.len();
+                }
+                match bytes > limits::ANSWER_BYTES_MAX {
+                    true => Err(Unanswered::TooLong),
+                    false => Ok((key.clone(), shown)),
+                }
+            };
+            keys.iter().map(see).collect()
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &asked),
+            read,
+            |shown, traffic| count(traffic, asked.len(), shown),
+        )
+        .await
+    }
+
+    /// What the keys of a range show, as far as the region goes.
+    pub(super) async fn see_range(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        range: KeyRange,
+        order: Order,
+        keys_max: usize,
+    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
+        let wanted = Wanted::Range(range.clone());
+        self.await_commits(to, reader.version, &wanted).await?;
+        let read = move |view: &View<'_>| {
+            view.check_version(reader.version)?;
+            view.see_range(&reader, &range, order, keys_max)
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |shown, traffic| count(traffic, 1, shown),
+        )
+        .await
+    }
+
+    /// Some of the locks of a range, as far as the region goes, and where the range goes on.
+    pub(super) async fn locks(
+        &self,
+        to: &Destination,
+        range: KeyRange,
+        locks_max: usize,
+        wanted: impl Fn(&Lock) -> bool + Clone + Send + 'static,
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Failed> {
+        let read = move |view: &View<'_>| view.locks(&range, locks_max, &wanted);
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |(locks, _), traffic| traffic.on_read(1, locks.len() as u64, 0),
+        )
+        .await
+    }
+
+    /// The locks on some keys.
+    pub(super) async fn locks_on(
+        &self,
+        to: &Destination,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Lock)>, Failed> {
+        let asked = keys.clone();
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &asked),
+            move |view| {
+                let lock = |key: &Bytes| Some((key.clone(), view.lock(key).transpose()?));
+                let found = keys.iter().filter_map(lock);
+                found.map(|(key, lock)| Ok((key, lock?))).collect()
+            },
+            |locks: &Vec<_>, traffic| traffic.on_read(1, locks.len() as u64, 0),
+        )
+        .await
+    }
+
+    /// Removes the keys of a range, as far as the region goes. Returns where the range goes on; empty: nowhere.
+    pub(super) async fn destroy(&self, to: &Destination, range: KeyRange) -> Result<Bytes, Failed> {
+        self.check_cluster_version()?;
+        let operation = Operation::Destroy {
+            start: range.lower,
+            end: range.upper,
+        };
+        let operation = plan::within_limit(operation)?;
+        let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
+        match repeatable(written.await)? {
+            Reply::Destroyed(rest) => Ok(rest),
+            _ => unreachable!("a range that was removed is answered by where it goes on"),
+        }
+    }
+
+    /// Has a command applied.
+    pub(super) async fn percolate(
+        &self,
+        to: &Destination,
+        command: Command,
+    ) -> Result<Outcome, Failed> {
+        self.check_command(to, &command).await?;
+        let waits = &self.shared.lock_waits;
+        let may_release = !waits.is_empty() && command.may_release();
+        let keys = may_release.then(|| command.keys().into_iter().cloned().collect::<Vec<_>>());
+        let operation = plan::within_limit(Operation::Percolator(command))?;
+        let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
+        let outcome = outcome(written.await)?;
+        waits.on_released(keys.iter().flatten());
+        Ok(outcome)
+    }
+
+    /// Locks the keys of a transaction. If its client leaves the commit timestamp to the store, that is chosen
+    /// here.
+    pub(super) async fn prewrite(
+        &self,
+        to: &Destination,
+        prewrite: Prewrite,
+    ) -> Result<Outcome, Failed> {
+        if prewrite.tells_values() {
+            // A refusal tells its client what stands there, as an answer tells a reader.
+            let keys = prewrite.mutations.iter().map(|it| it.key.clone());
+            let keys = Wanted::Keys(keys.collect());
+            self.await_commits(to, prewrite.start, &keys).await?;
+        }
+        if !prewrite.is_async && !prewrite.is_one_phase {
+            return self.percolate(to, Command::Prewrite(prewrite)).await;
+        }
+        let command = Command::Prewrite(prewrite.clone());
+        self.check_command(to, &command).await?;
+        plan::within_limit(Operation::Percolator(command))?;
+        let term = self.cover_earlier_leaders(to).await?;
+        let written = self.write_and_choose(&to.target, prewrite, to.deadline, term);
+        outcome(written.await)
+    }
+
+    /// The outcome of a command that often has nothing to change: it is answered from a read then.
+    pub(super) async fn ask(&self, to: &Destination, command: Command) -> Result<Outcome, Failed> {
+        self.check_command(to, &command).await?;
+        let keys: Vec<Bytes> = command.keys().into_iter().cloned().collect();
+        let asked = Arc::new(command.clone());
+        let outcome = self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &keys),
+            move |view| view.outcome(&asked),
+            |_, traffic| traffic.on_read(1, 1, 0),
+        );
+        match outcome.await? {
+            Some(outcome) => Ok(outcome),
+            None => self.percolate(to, command).await,
+        }
+    }
+
+    /// Has a command that decides about each key by itself applied in several log entries. Returns the first
+    /// refusal.
+    pub(super) async fn percolate_in_parts(
+        &self,
+        to: &Destination,
+        keys: &[Bytes],
+        command: impl Fn(Vec<Bytes>) -> Command,
+    ) -> Result<Option<Refusal>, Failed> {
+        for part in keys.chunks(KEYS_MAX) {
+            if let Err(mut refusals) = self.percolate(to, command(part.to_vec())).await? {
+                return Ok(refusals.pop());
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses what the stores of an older release could not read.
+    fn check_cluster_version(&self) -> Result<(), Refused> {
+        let (needed, in_force) = (
+            Operation::PERCOLATOR_FROM,
+            self.shared.told.cluster_version(),
+        );
+        match in_force < needed {
+            true => Err(Refused::ClusterVersion { needed, in_force }),
+            false => Ok(()),
+        }
+    }
+
+    /// What can be said of a command before it is proposed.
+    async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
+        self.check_cluster_version()?;
+        check_keys(to.space, command.keys())?;
+        let computed = command.computed().previous();
+        self.check_drawn(to, computed).await?;
+        if planted(Mutant::ComputedTimestampRaises) {
+            self.shared.commits.raise(command.computed());
+        }
+        for drawn in command.drawn().into_iter().filter(|it| it.is_point()) {
+            self.check_drawn(to, drawn).await?;
+            self.shared.commits.raise(drawn);
+        }
+        Ok(())
+    }
+}
+
+/// What became of a command.
+fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
+    match repeatable(written)? {
+        Reply::Percolated(outcome) => Ok(outcome),
+        Reply::Unreadable(error) => Err(Failed::Broken(error.to_string())),
+        _ => unreachable!("such a command is answered by its outcome"),
+    }
+}
+
+/// What became of a command that may arrive again: then it gets the first answer.
+fn repeatable(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
+    match written {
+        // Clients ask again after this error, and not after one that names the doubt.
+        Err(Failed::Region(RegionError::Undetermined { .. })) => {
+            Err(Failed::Region(RegionError::StaleCommand))
+        }
+        written => written,
+    }
+}
+
+/// Refuses keys that are too long, or lack the prefix that they need.
+fn check_keys<'a>(space: Space, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Refused> {
+    keys.into_iter()
+        .try_for_each(|key| match (space, &key[..]) {
+            // It may be one with a keyspace: all transactional keys stand together.
+            (_, [b'x', _, _, _, key @ ..]) if !key.is_empty() => limits::check_key(key),
+            (Space::Plain, key) => limits::check_key(key),
+            (Space::Keyspace, _) => Err(Refused::TransactionPrefix),
+        })
+}
+
+fn inside_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError> {
+    let bounds = space::bounds(region);
+    match keys.iter().find(|key| !bounds.contains_encoded(key)) {
+        None => Ok(()),
+        Some(key) => Err(RegionError::KeyNotInRegion {
+            key: key.clone(),
+            region: Arc::clone(region),
+        }),
+    }
+}
+
+/// What a read is to the region's traffic.
+fn count(traffic: &Traffic, requests: usize, shown: &[(Bytes, Shown)]) {
+    let bytes = shown.iter().map(|(key, shown)| match shown {
+        Shown::Value(value, _) => key.len() + value.len(),
+        Shown::Nothing | Shown::Locked(_) => 0,
+    });
+    traffic.on_read(
+        requests as u64,
+        shown.len() as u64,
+        bytes.sum::<usize>() as u64,
+    );
+    load::sample_versions(traffic, shown.iter().map(|(key, _)| key));
+}

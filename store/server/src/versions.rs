@@ -1,0 +1,284 @@
+//! Answers of a snapshot to reads of transactions.
+//!
+//! `tinykv-transaction` decides what a reader sees; here it is looked up. The newest version of a key takes
+//! two look-ups, an older one a search among those that were replaced.
+
+use bytes::Bytes;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::Iter;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_transaction::answer::{Answer, Refusal};
+use tinykv_transaction::record::{Lock, Newest, Past, Value};
+use tinykv_transaction::{Command, Reader, Seen, Slot, Timestamp, decide, past_range};
+
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::raw::read::{Depth, Order, Unanswered, View};
+use crate::space;
+use crate::value::ValueError;
+
+/// What a key shows to a reader.
+#[derive(Clone, Debug)]
+pub enum Shown {
+    /// A value, and when it was committed, if the store knows.
+    Value(Bytes, Option<Timestamp>),
+    /// No value.
+    Nothing,
+    /// The lock of a transaction that the reader has to ask about first.
+    Locked(Box<Lock>),
+}
+
+/// A range of keys as the user knows them; empty bounds are none.
+#[derive(Clone, Debug)]
+pub struct KeyRange {
+    /// The first key.
+    pub lower: Bytes,
+    /// The first key after it.
+    pub upper: Bytes,
+}
+
+impl KeyRange {
+    /// All keys.
+    pub const ALL: KeyRange = KeyRange {
+        lower: Bytes::new(),
+        upper: Bytes::new(),
+    };
+}
+
+impl View<'_> {
+    /// Refuses versions of which parts may be gone.
+    pub fn check_version(&self, version: Timestamp) -> Result<(), Unanswered> {
+        match version < self.machine_state()?.safe_point {
+            true => Err(Unanswered::BelowSafePoint),
+            false => Ok(()),
+        }
+    }
+
+    /// The lock on a key.
+    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Unanswered> {
+        let lock = self.lookup(&engine::lock(key))?;
+        Ok(lock
+            .as_ref()
+            .map(Lock::decode)
+            .transpose()
+            .map_err(ValueError::from)?)
+    }
+
+    /// What one key shows.
+    pub fn see(&self, reader: &Reader, key: &[u8]) -> Result<Shown, Unanswered> {
+        let lock = self.lookup(&engine::lock(key))?;
+        let newest = self.lookup(&engine::newest(key))?;
+        self.show(reader, key, lock, newest)
+    }
+
+    fn show(
+        &self,
+        reader: &Reader,
+        key: &[u8],
+        lock: Option<Bytes>,
+        newest: Option<Bytes>,
+    ) -> Result<Shown, Unanswered> {
+        let lock = lock.as_ref().map(Lock::decode).transpose();
+        let newest = newest.as_ref().map(Newest::decode).transpose();
+        let newest = newest.map_err(ValueError::from)?.unwrap_or_default();
+        let lock = lock.map_err(ValueError::from)?;
+        let seen = match reader.see(key, lock.as_ref(), &newest) {
+            Seen::Replaced => self.see_past(reader, key)?,
+            seen => seen,
+        };
+        Ok(match seen {
+            Seen::Nothing | Seen::Replaced => Shown::Nothing,
+            Seen::Locked(lock) => Shown::Locked(Box::new(lock)),
+            Seen::Value {
+                value: Value::Inline(value),
+                commit,
+                ..
+            } => Shown::Value(value, commit),
+            Seen::Value { start, commit, .. } => {
+                let body = self.lookup(&engine::body(key, start.0))?;
+                let missing = Unanswered::Value(ValueError::CutShort(0));
+                Shown::Value(body.ok_or(missing)?, commit)
+            }
+        })
+    }
+
+    /// Looks for the version of a key that was the newest at the reader's time.
+    fn see_past(&self, reader: &Reader, key: &[u8]) -> Result<Seen, Unanswered> {
+        if self.depth == Depth::Memory {
+            return Err(Unanswered::NotCached);
+        }
+        let range = past_range(key, reader.version);
+        let mut iter = self.snapshot.iter(&range.start, &range.end)?;
+        while iter.next()? {
+            let past = Past::decode(&iter.value()).map_err(ValueError::from)?;
+            let start = engine::user_key_and_start(iter.key()).map(|(_, start)| Timestamp(start));
+            let seen = start.and_then(|start| reader.see_past(start, &past));
+            if let Some(seen) =
+                seen.or(planted(Mutant::PastReadStopsEarly).then_some(Seen::Nothing))
+            {
+                crate::probe::hit(match &seen {
+                    Seen::Value {
+                        value: Value::Inline(_),
+                        ..
+                    }
+                    | Seen::Nothing => "replaced_version_read",
+                    _ => "replaced_body_read",
+                });
+                return Ok(seen);
+            }
+        }
+        Ok(Seen::Nothing)
+    }
+
+    /// What the keys of a range show that show something, clamped to the region.
+    pub fn see_range(
+        &self,
+        reader: &Reader,
+        range: &KeyRange,
+        order: Order,
+        keys_max: usize,
+    ) -> Result<Vec<(Bytes, Shown)>, Unanswered> {
+        let mut newest = self.records(Kind::Newest, range, order)?;
+        // Locks matter on keys without a version, too. They are read no further than the keys: behind the last
+        // one may stand what is left of all recent locks.
+        let mut locks = self.records(Kind::Lock, range, order)?;
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while found.len() < keys_max {
+            let heads = [newest.key(), locks.key()].into_iter().flatten();
+            let next = match order {
+                Order::Forward => heads.min(),
+                Order::Reverse => heads.max(),
+            };
+            let Some(key) = next.cloned() else { break };
+            let (lock, version) = (locks.take(&key)?, newest.take(&key)?);
+            let shown = self.show(reader, &key, lock, version)?;
+            bytes += key.len();
+            match &shown {
+                Shown::Nothing => continue,
+                Shown::Value(value, _) => bytes += value.len(),
+                Shown::Locked(_) => {}
+            }
+            if bytes > ANSWER_BYTES_MAX {
+                return Err(Unanswered::TooLong);
+            }
+            found.push((key, shown));
+        }
+        Ok(found)
+    }
+
+    /// The locks of a range that `wanted` picks, clamped to the region, and where the range goes on behind them;
+    /// empty: nowhere.
+    pub fn locks(
+        &self,
+        range: &KeyRange,
+        locks_max: usize,
+        wanted: impl Fn(&Lock) -> bool,
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Unanswered> {
+        let mut records = self.records(Kind::Lock, range, Order::Forward)?;
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while found.len() < locks_max {
+            let Some(key) = records.key().cloned() else {
+                break;
+            };
+            let Some(record) = records.take(&key)? else {
+                break;
+            };
+            let lock = Lock::decode(&record).map_err(ValueError::from)?;
+            if !wanted(&lock) {
+                continue;
+            }
+            bytes += key.len() + record.len();
+            if bytes > ANSWER_BYTES_MAX {
+                return Err(Unanswered::TooLong);
+            }
+            found.push((key, lock));
+        }
+        let rest = match records.key() {
+            Some(key) => key.clone(),
+            None => space::behind(self.region, &range.upper),
+        };
+        Ok((found, rest))
+    }
+
+    /// The outcome of a command that changes nothing, as it would be if it were applied now; `None` if it has
+    /// to be.
+    pub fn outcome(
+        &self,
+        command: &Command,
+    ) -> Result<Option<Result<Answer, Vec<Refusal>>>, Unanswered> {
+        let wanted = Slot::wanted(command);
+        let records: Result<Vec<_>, _> = wanted.iter().map(|key| self.lookup(key)).collect();
+        let safe_point = self.machine_state()?.safe_point;
+        let slots = Slot::load(command, &records?, safe_point).map_err(ValueError::from)?;
+        Ok(match decide(command, &slots) {
+            Ok(decision) if !decision.writes.is_empty() => None,
+            outcome => Some(outcome.map(|decision| decision.answer)),
+        })
+    }
+
+    fn records(&self, kind: Kind, range: &KeyRange, order: Order) -> Result<Records, Unanswered> {
+        if self.depth == Depth::Memory {
+            return Err(Unanswered::NotCached);
+        }
+        let all = engine::region_range(kind, &space::bounds(self.region));
+        let mut records = Records {
+            iter: None,
+            order,
+            head: None,
+        };
+        if let Some(all) = all {
+            let at = match kind {
+                Kind::Lock => engine::lock,
+                _ => engine::newest,
+            };
+            let start = at(&range.lower).max(all.start);
+            let end = match &range.upper[..] {
+                [] => all.end,
+                upper => at(upper).min(all.end),
+            };
+            if start < end {
+                records.iter = Some(self.snapshot.iter(&start, &end)?);
+                records.advance()?;
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// Records of one kind in the order of their keys.
+struct Records {
+    iter: Option<Iter>,
+    order: Order,
+    /// The next one: the user's key and the record.
+    head: Option<(Bytes, Bytes)>,
+}
+
+impl Records {
+    fn key(&self) -> Option<&Bytes> {
+        self.head.as_ref().map(|(key, _)| key)
+    }
+
+    /// The next record, if it is the one of this key.
+    fn take(&mut self, key: &Bytes) -> Result<Option<Bytes>, Unanswered> {
+        if self.key() != Some(key) {
+            return Ok(None);
+        }
+        let record = self.head.take().map(|(_, record)| record);
+        self.advance()?;
+        Ok(record)
+    }
+
+    fn advance(&mut self) -> Result<(), Unanswered> {
+        let Some(iter) = &mut self.iter else {
+            return Ok(());
+        };
+        let is_there = match self.order {
+            Order::Forward => iter.next()?,
+            Order::Reverse => iter.prev()?,
+        };
+        self.head = is_there.then(|| {
+            let key = engine::user_key(iter.key()).expect("the range holds one kind");
+            (Bytes::copy_from_slice(key), iter.value())
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,310 @@
+//! The encoding of records.
+//!
+//! ```text
+//! lock   = 1 kind:u8 flags:u8 start:u64 ttl_ms:u64 for_update:u64 min_commit:u64 size:u64
+//!          primary:bytes count:u32 secondary:bytes* value
+//! newest = 1 kind:u8 commit:u64 start:u64 touched:u64 value
+//! past   = 1 kind:u8 commit:u64 until:u64 value
+//! gone   = 1 until:u64
+//! bytes  = length:u32 byte*
+//! value  = byte* | length:u32        (the second if 0x80 is part of the kind: the value is a body)
+//! ```
+//!
+//! | record | kinds |
+//! | --- | --- |
+//! | lock | 0 put, 1 delete, 2 lock only, 3 pessimistic |
+//! | newest | 0 never had a value, 1 put, 2 delete |
+//! | past | 0 rolled back, 1 committed as lock only, 2 replaced put, 3 replaced delete |
+//!
+//! Integers are little-endian. The flag 1 of a lock is "asynchronous commit". Fields that a kind does
+//! not use are zero, and a record in which they are not is refused: a newer build meant something.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::Timestamp;
+use crate::record::{Change, Gone, Intent, Lock, Newest, Past, Value, Version};
+
+/// The format of all records.
+const FORMAT: u8 = 1;
+/// The part of a kind that says that the value is a body.
+const BODY: u8 = 0x80;
+/// The flag of a lock whose transaction commits asynchronously.
+const ASYNC: u8 = 1;
+
+/// Why bytes are no record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecordError {
+    /// Written by a newer build, or damaged.
+    #[error("record format {0} is unknown to this build")]
+    Format(u8),
+    /// Written by a newer build, or damaged.
+    #[error("a record of kind {0:#04x} is unknown to this build")]
+    Kind(u8),
+    /// The bytes end in the middle of the record.
+    #[error("the record is cut short")]
+    CutShort,
+    /// Bytes follow the record.
+    #[error("{0} bytes follow the record")]
+    Trailing(usize),
+}
+
+impl Newest {
+    /// The bytes to store.
+    pub fn encode(&self) -> Bytes {
+        let (kind, value) = match &self.version {
+            None => (0, None),
+            Some(version) => change_parts(&version.change, 1),
+        };
+        let at = self.version.as_ref();
+        let mut out = header(kind, 24, value);
+        out.put_u64_le(at.map_or(0, |version| version.commit.0));
+        out.put_u64_le(at.map_or(0, |version| version.start.0));
+        out.put_u64_le(self.touched.0);
+        put_value(out, value)
+    }
+
+    /// Decodes what [`Newest::encode`] made.
+    pub fn decode(record: &Bytes) -> Result<Newest, RecordError> {
+        let mut input = Input::open(record)?;
+        let kind = input.u8()?;
+        let (commit, start) = (timestamp(&mut input)?, timestamp(&mut input)?);
+        let touched = timestamp(&mut input)?;
+        let version = match kind {
+            0 if (commit, start) == (Timestamp::ZERO, Timestamp::ZERO) => None,
+            0 => return Err(RecordError::Kind(kind)),
+            _ => Some(Version {
+                commit,
+                start,
+                change: change(kind, 1, &mut input)?,
+            }),
+        };
+        input.close()?;
+        Ok(Newest { version, touched })
+    }
+}
+
+impl Past {
+    /// The bytes to store.
+    pub fn encode(&self) -> Bytes {
+        let (kind, commit, until, value) = match self {
+            Past::RolledBack => (0, Timestamp::ZERO, Timestamp::ZERO, None),
+            Past::LockOnly { commit } => (1, *commit, Timestamp::ZERO, None),
+            Past::Replaced {
+                commit,
+                until,
+                change,
+            } => {
+                let (kind, value) = change_parts(change, 2);
+                (kind, *commit, *until, value)
+            }
+        };
+        let mut out = header(kind, 16, value);
+        out.put_u64_le(commit.0);
+        out.put_u64_le(until.0);
+        put_value(out, value)
+    }
+
+    /// Decodes what [`Past::encode`] made.
+    pub fn decode(record: &Bytes) -> Result<Past, RecordError> {
+        let mut input = Input::open(record)?;
+        let kind = input.u8()?;
+        let (commit, until) = (timestamp(&mut input)?, timestamp(&mut input)?);
+        let past = match (kind, commit, until) {
+            (0, Timestamp::ZERO, Timestamp::ZERO) => Past::RolledBack,
+            (1, _, Timestamp::ZERO) => Past::LockOnly { commit },
+            (0 | 1, _, _) => return Err(RecordError::Kind(kind)),
+            _ => Past::Replaced {
+                commit,
+                until,
+                change: change(kind, 2, &mut input)?,
+            },
+        };
+        input.close()?;
+        Ok(past)
+    }
+}
+
+impl Lock {
+    /// The bytes to store.
+    pub fn encode(&self) -> Bytes {
+        let (kind, value) = match &self.intent {
+            Intent::Change(change) => change_parts(change, 0),
+            Intent::LockOnly => (2, None),
+            Intent::Pessimistic => (3, None),
+        };
+        let keys = self.secondaries.iter().map(|key| 4 + key.len());
+        let keys = 4 + self.primary.len() + 4 + keys.sum::<usize>();
+        let mut out = header(kind, 1 + 40 + keys, value);
+        out.put_u8(if self.is_async { ASYNC } else { 0 });
+        out.put_u64_le(self.start.0);
+        out.put_u64_le(self.ttl_ms);
+        out.put_u64_le(self.for_update.0);
+        out.put_u64_le(self.min_commit.0);
+        out.put_u64_le(self.size);
+        put_bytes(&mut out, &self.primary);
+        put_len(&mut out, self.secondaries.len());
+        for secondary in &self.secondaries {
+            put_bytes(&mut out, secondary);
+        }
+        put_value(out, value)
+    }
+
+    /// Decodes what [`Lock::encode`] made.
+    pub fn decode(record: &Bytes) -> Result<Lock, RecordError> {
+        let mut input = Input::open(record)?;
+        let kind = input.u8()?;
+        let flags = input.u8()?;
+        if flags & !ASYNC != 0 {
+            return Err(RecordError::Kind(flags));
+        }
+        let start = timestamp(&mut input)?;
+        let ttl_ms = input.u64()?;
+        let for_update = timestamp(&mut input)?;
+        let min_commit = timestamp(&mut input)?;
+        let size = input.u64()?;
+        let primary = input.bytes()?;
+        // Grows with what is really there, so that a wild count costs nothing.
+        let mut secondaries = Vec::new();
+        for _ in 0..input.u32()? {
+            secondaries.push(input.bytes()?);
+        }
+        let intent = match kind {
+            2 => Intent::LockOnly,
+            3 => Intent::Pessimistic,
+            _ => Intent::Change(change(kind, 0, &mut input)?),
+        };
+        input.close()?;
+        Ok(Lock {
+            intent,
+            start,
+            ttl_ms,
+            for_update,
+            min_commit,
+            size,
+            primary,
+            is_async: flags == ASYNC,
+            secondaries,
+        })
+    }
+}
+
+impl Gone {
+    /// The bytes to store.
+    pub fn encode(self) -> Bytes {
+        let mut out = BytesMut::with_capacity(9);
+        out.put_u8(FORMAT);
+        out.put_u64_le(self.until.0);
+        out.freeze()
+    }
+
+    /// Decodes what [`Gone::encode`] made.
+    pub fn decode(record: &Bytes) -> Result<Gone, RecordError> {
+        let mut input = Input::open(record)?;
+        let until = timestamp(&mut input)?;
+        input.close()?;
+        Ok(Gone { until })
+    }
+}
+
+/// The kind of a change, counted from that of a put, and its value.
+fn change_parts(change: &Change, put: u8) -> (u8, Option<&Value>) {
+    match change {
+        Change::Put(value @ Value::Inline(_)) => (put, Some(value)),
+        Change::Put(value @ Value::Body { .. }) => (put | BODY, Some(value)),
+        Change::Delete => (put + 1, None),
+    }
+}
+
+/// The change that a kind and the rest of a record say.
+fn change(kind: u8, put: u8, input: &mut Input) -> Result<Change, RecordError> {
+    if kind == put {
+        Ok(Change::Put(Value::Inline(input.rest())))
+    } else if kind == put | BODY {
+        let len = input.u32()?;
+        Ok(Change::Put(Value::Body { len }))
+    } else if kind == put + 1 {
+        Ok(Change::Delete)
+    } else {
+        Err(RecordError::Kind(kind))
+    }
+}
+
+fn header(kind: u8, fields: usize, value: Option<&Value>) -> BytesMut {
+    let value_len = match value {
+        None => 0,
+        Some(Value::Inline(value)) => value.len(),
+        Some(Value::Body { .. }) => 4,
+    };
+    let mut out = BytesMut::with_capacity(2 + fields + value_len);
+    out.put_u8(FORMAT);
+    out.put_u8(kind);
+    out
+}
+
+fn put_value(mut out: BytesMut, value: Option<&Value>) -> Bytes {
+    match value {
+        None => {}
+        Some(Value::Inline(value)) => out.put_slice(value),
+        Some(Value::Body { len }) => out.put_u32_le(*len),
+    }
+    out.freeze()
+}
+
+fn timestamp(input: &mut Input) -> Result<Timestamp, RecordError> {
+    input.u64().map(Timestamp)
+}
+
+/// What is left to decode.
+struct Input(Bytes);
+
+impl Input {
+    /// Behind the format, which must be the one that is written today.
+    fn open(record: &Bytes) -> Result<Input, RecordError> {
+        let mut input = Input(record.clone());
+        match input.u8()? {
+            FORMAT => Ok(input),
+            other => Err(RecordError::Format(other)),
+        }
+    }
+
+    fn u8(&mut self) -> Result<u8, RecordError> {
+        self.0.try_get_u8().map_err(|_| RecordError::CutShort)
+    }
+
+    fn u32(&mut self) -> Result<u32, RecordError> {
+        self.0.try_get_u32_le().map_err(|_| RecordError::CutShort)
+    }
+
+    fn u64(&mut self) -> Result<u64, RecordError> {
+        self.0.try_get_u64_le().map_err(|_| RecordError::CutShort)
+    }
+
+    fn bytes(&mut self) -> Result<Bytes, RecordError> {
+        match self.u32()? as usize {
+            len if len <= self.0.len() => Ok(self.0.split_to(len)),
+            _ => Err(RecordError::CutShort),
+        }
+    }
+
+    /// Everything that is left.
+    fn rest(&mut self) -> Bytes {
+        std::mem::take(&mut self.0)
+    }
+
+    /// Nothing may be left.
+    fn close(self) -> Result<(), RecordError> {
+        match self.0.len() {
+            0 => Ok(()),
+            left => Err(RecordError::Trailing(left)),
+        }
+    }
+}
+
+fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    put_len(out, bytes.len());
+    out.put_slice(bytes);
+}
+
+fn put_len(out: &mut BytesMut, len: usize) {
+    out.put_u32_le(u32::try_from(len).expect("requests are far smaller than 4 GiB"));
+}

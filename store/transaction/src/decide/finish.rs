@@ -1,0 +1,74 @@
+//! The second half of a commit, or its opposite.
+
+use super::Decision;
+use crate::Timestamp;
+use crate::answer::{Answer, Refusal};
+use crate::slot::{Fate, Slot};
+use crate::write::Writes;
+
+pub(super) fn commit(commit: Timestamp, slots: &[Slot]) -> Result<Decision, Refusal> {
+    let mut writes = Writes::default();
+    let mut told = None;
+    for slot in slots {
+        let committed = match (slot.prewritten(), slot.fate()) {
+            (Some(_), _) => {
+                commit_key(slot, commit, &mut writes)?;
+                commit
+            }
+            (None, Some(Fate::Committed(commit))) => commit,
+            (None, _) if slot.is_collected() => return Err(Refusal::Forgotten),
+            // A pessimistic lock says nothing that could be committed.
+            (None, _) => {
+                let key = slot.key.clone();
+                return Err(Refusal::LockNotFound { key });
+            }
+        };
+        told.get_or_insert(committed);
+    }
+    let answer = Answer::Committed(told.unwrap_or(commit));
+    Ok(Decision::new(answer, writes))
+}
+
+pub(super) fn roll_back(slots: &[Slot]) -> Result<Decision, Refusal> {
+    let mut writes = Writes::default();
+    for slot in slots {
+        match slot.fate() {
+            Some(Fate::Committed(commit)) => return Err(Refusal::AlreadyCommitted(commit)),
+            Some(Fate::RolledBack) => {}
+            None if slot.is_collected() => {}
+            None => writes.roll_back(slot),
+        }
+    }
+    Ok(Decision::new(Answer::Done, writes))
+}
+
+pub(super) fn resolve(commit: Option<Timestamp>, slots: &[Slot]) -> Result<Decision, Refusal> {
+    let mut writes = Writes::default();
+    for slot in slots {
+        match commit {
+            _ if slot.prewritten().is_none() => writes.unlock(slot),
+            Some(commit) => commit_key(slot, commit, &mut writes)?,
+            None => writes.roll_back(slot),
+        }
+    }
+    Ok(Decision::new(Answer::Done, writes))
+}
+
+/// Commits a key that is locked, unless a reader or writer was promised that this comes later.
+fn commit_key(slot: &Slot, commit: Timestamp, writes: &mut Writes) -> Result<(), Refusal> {
+    let Some(lock) = slot.prewritten() else {
+        return Ok(());
+    };
+    let last = slot.newest.last();
+    // Equal to the newest commit is possible: that one was chosen by a leader, one above what was drawn
+    // last, and this key was locked without looking at it.
+    if commit < lock.min_commit || commit < last {
+        return Err(Refusal::CommitTooEarly {
+            key: slot.key.clone(),
+            commit,
+            min_commit: lock.min_commit.max(last.next()),
+        });
+    }
+    writes.commit(slot, commit, &lock.intent);
+    Ok(())
+}

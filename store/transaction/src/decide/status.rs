@@ -1,0 +1,142 @@
+//! What became of a transaction, for those that met its locks.
+
+use tinykv_mutants::{Mutant, planted};
+
+use super::Decision;
+use crate::Timestamp;
+use crate::answer::{Answer, Refusal, RolledBack, Secondaries, Status};
+use crate::command::CheckStatus;
+use crate::record::{Intent, Lock};
+use crate::slot::{Fate, Slot};
+use crate::write::Writes;
+
+pub(super) fn heartbeat(ttl_ms: u64, slot: &Slot) -> Result<Decision, Refusal> {
+    let Some(lock) = slot.own_lock() else {
+        let primary = slot.key.clone();
+        return Err(Refusal::NotFound { primary });
+    };
+    let mut writes = Writes::default();
+    let lives = lock.ttl_ms.max(ttl_ms);
+    if lives > lock.ttl_ms {
+        let lock = lock.clone();
+        writes.lock(
+            slot,
+            &Lock {
+                ttl_ms: lives,
+                ..lock
+            },
+        );
+    }
+    Ok(Decision::new(Answer::Lives(lives), writes))
+}
+
+pub(super) fn check(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusal> {
+    match slot.own_lock() {
+        Some(lock) if lock.primary != slot.key => not_the_primary(check, slot, lock),
+        Some(lock) => Ok(locked(check, slot, lock)),
+        None => unlocked(check, slot),
+    }
+}
+
+/// The key has a lock of the transaction, but another one decides. Only the primary may: if this lock were
+/// rolled back for its age, half of a commit could be lost.
+fn not_the_primary(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<Decision, Refusal> {
+    let is_stale = lock.intent == Intent::Pessimistic && !check.is_about_pessimistic;
+    if is_stale && check.rolls_back_missing {
+        let mut writes = Writes::default();
+        writes.roll_back(slot);
+        return Ok(rolled_back(RolledBack::Missing, writes));
+    }
+    if is_stale {
+        let primary = slot.key.clone();
+        return Err(Refusal::NotFound { primary });
+    }
+    match check.verifies_primary {
+        true => Err(Refusal::PrimaryMismatch {
+            key: slot.key.clone(),
+            lock: Box::new(lock.clone()),
+        }),
+        false => Ok(rolled_back(RolledBack::NoTrace, Writes::default())),
+    }
+}
+
+fn locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
+    let open = |lock: Lock, is_pushed, writes| {
+        let status = Status::Open { lock, is_pushed };
+        Decision::new(Answer::Status(status), writes)
+    };
+    // It may be committed already, without anything here to show it.
+    if lock.is_async && !check.is_forced_sync {
+        return open(lock.clone(), false, Writes::default());
+    }
+    let mut writes = Writes::default();
+    if lock.is_expired(check.now) {
+        if lock.intent == Intent::Pessimistic && check.is_about_pessimistic {
+            writes.unlock(slot);
+            return rolled_back(RolledBack::Unlocked, writes);
+        }
+        writes.roll_back(slot);
+        return rolled_back(RolledBack::Expired, writes);
+    }
+    let mut lock = lock.clone();
+    let can_push = !lock.is_async && lock.min_commit != Timestamp::ZERO;
+    if can_push && check.caller != Timestamp::MAX && check.caller >= lock.min_commit {
+        lock.min_commit = check.caller.next().max(check.now);
+        writes.lock(slot, &lock);
+    }
+    let is_later = check.caller != Timestamp::ZERO && lock.min_commit > check.caller;
+    let is_pushed = !lock.is_async && (is_later || check.caller == Timestamp::MAX);
+    open(lock, is_pushed, writes)
+}
+
+fn unlocked(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusal> {
+    let mut writes = Writes::default();
+    let how = match slot.fate() {
+        Some(Fate::Committed(commit)) => {
+            let status = Status::Committed(commit);
+            return Ok(Decision::new(Answer::Status(status), writes));
+        }
+        Some(Fate::RolledBack) => RolledBack::Earlier,
+        None if slot.is_old => RolledBack::Forgotten,
+        None if !check.rolls_back_missing => {
+            let primary = slot.key.clone();
+            return Err(Refusal::NotFound { primary });
+        }
+        None if check.is_about_pessimistic => RolledBack::NoTrace,
+        None => {
+            writes.roll_back(slot);
+            RolledBack::Missing
+        }
+    };
+    Ok(rolled_back(how, writes))
+}
+
+fn rolled_back(how: RolledBack, writes: Writes) -> Decision {
+    Decision::new(Answer::Status(Status::RolledBack(how)), writes)
+}
+
+pub(super) fn secondaries(slots: &[Slot]) -> Decision {
+    let mut writes = Writes::default();
+    let mut locks = Vec::new();
+    for slot in slots {
+        if let Some(lock) = slot.prewritten() {
+            locks.push((slot.key.clone(), lock.clone()));
+            continue;
+        }
+        let found = match slot.fate() {
+            Some(Fate::Committed(commit)) => Secondaries::Committed(commit),
+            fate => {
+                if fate.is_none()
+                    && !slot.is_collected()
+                    && !(slot.is_old && planted(Mutant::OldReservationStays))
+                {
+                    writes.roll_back(slot);
+                }
+                Secondaries::RolledBack
+            }
+        };
+        return Decision::new(Answer::Secondaries(found), writes);
+    }
+    let found = Secondaries::Locked(locks);
+    Decision::new(Answer::Secondaries(found), writes)
+}

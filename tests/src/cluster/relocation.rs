@@ -1,0 +1,98 @@
+//! Moves and leader transfers to whichever store fits, beside those that placement makes by itself.
+
+use std::time::Duration;
+
+use tinykv_proto::placement::OverviewResponse;
+use tokio::time::{Instant, interval};
+
+use super::health::overview;
+use super::operator::{LOOK_INTERVAL, move_peer, region_of, transfer_leader};
+
+/// How long one choice of stores is pursued.
+const CHOICE_LIMIT: Duration = Duration::from_secs(10);
+
+/// Lets any follower lead the region that contains a raw key. Returns the store that led before.
+///
+/// # Errors
+/// No follower has taken over when the time is up.
+pub async fn transfer_to_follower(
+    placements: &[String],
+    key: &str,
+    limit: Duration,
+) -> Result<u64, String> {
+    with_fresh_layout(placements, key, limit, async |layout| {
+        let follower = layout.peers.iter().find(|store| **store != layout.leader);
+        let follower = follower.ok_or("the region has no follower")?;
+        transfer_leader(placements, key, *follower, CHOICE_LIMIT).await?;
+        Ok(layout.leader)
+    })
+    .await
+}
+
+/// Moves a peer of the region that contains a raw key to a store that has none: the peer on `preferred`,
+/// as long as there is one.
+///
+/// # Errors
+/// No peer has moved when the time is up.
+pub async fn move_to_free_store(
+    placements: &[String],
+    key: &str,
+    preferred: Option<u64>,
+    limit: Duration,
+) -> Result<(), String> {
+    with_fresh_layout(placements, key, limit, async |layout| {
+        let from = preferred.filter(|store| layout.peers.contains(store));
+        let to = layout.free.ok_or("every store has a peer")?;
+        move_peer(
+            placements,
+            key,
+            (from.unwrap_or(layout.leader), to),
+            CHOICE_LIMIT,
+        )
+        .await
+    })
+    .await
+}
+
+/// The stores of one region.
+struct Layout {
+    leader: u64,
+    peers: Vec<u64>,
+    /// A store without a peer.
+    free: Option<u64>,
+}
+
+/// Makes a change by the region's present layout. Placement moves peers by itself, which can make a choice
+/// of stores impossible for good, so each attempt chooses anew.
+async fn with_fresh_layout<T>(
+    placements: &[String],
+    key: &str,
+    limit: Duration,
+    change: impl AsyncFn(Layout) -> Result<T, String>,
+) -> Result<T, String> {
+    let layout = |whole: OverviewResponse| {
+        let status = region_of(&whole, key)?;
+        let peers = status.region.as_ref()?.peers.iter();
+        let peers: Vec<u64> = peers.map(|peer| peer.store_id).collect();
+        let mut stores = whole
+            .stores
+            .iter()
+            .filter_map(|it| Some(it.store.as_ref()?.id));
+        Some(Layout {
+            leader: status.leader?.store_id,
+            free: stores.find(|store| !peers.contains(store)),
+            peers,
+        })
+    };
+    let (deadline, mut look) = (Instant::now() + limit, interval(LOOK_INTERVAL));
+    loop {
+        look.tick().await;
+        let changed = match overview(placements).await.and_then(layout) {
+            Some(layout) => change(layout).await,
+            None => Err(format!("the region of {key} has no leader")),
+        };
+        if changed.is_ok() || Instant::now() >= deadline {
+            return changed;
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! How the programs of this crate run their work and tell what came of it.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use serde::Serialize;
+
+use crate::ledger;
+
+/// Runs the work of a program to its end, and tells of its failure.
+pub fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    ended(match runtime {
+        Ok(runtime) => runtime.block_on(work),
+        Err(error) => Err(error.to_string()),
+    })
+}
+
+/// The exit code of work that has ended. Its failure is told.
+pub fn ended(result: Result<(), String>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(problem) => {
+            println!("FAILED: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Prints the figures of a run, and appends them to the ledger if one is named.
+///
+/// # Errors
+/// The ledger cannot be written.
+pub fn tell<T: Serialize>(kind: &str, report: &T, ledger: Option<&Path>) -> Result<(), String> {
+    let figures = serde_json::to_value(report).map_err(|error| error.to_string())?;
+    println!("{kind}: {figures:#}");
+    match ledger {
+        Some(path) => ledger::append(path, kind, &figures).map_err(|error| error.to_string()),
+        None => Ok(()),
+    }
+}

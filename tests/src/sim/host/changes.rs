@@ -1,0 +1,304 @@
+//! What the shard says about its regions, leaders and leases, held against the invariants.
+
+use std::sync::Arc;
+
+use tinykv_raft::{EntryId, GroupId, PeerId, Term};
+use tinykv_replica::{
+    Event, LeaseCell, LocalBody, LocalMessage, Observed, ReadGrant, RegionChange, RegionState,
+    Replica, StateMachine,
+};
+
+use super::super::event::Context;
+use super::super::invariants::{Asked, Leading, Progress};
+use super::{Host, HostError, Running};
+
+/// An entry that was applied.
+pub(super) struct Applied {
+    group: GroupId,
+    entry: EntryId,
+    /// The region until then, if it was led from here.
+    before: Option<Arc<RegionState>>,
+}
+
+impl<S: StateMachine> Host<S> {
+    pub(super) fn on_region_change(
+        &mut self,
+        context: &mut Context,
+        change: &RegionChange,
+    ) -> Result<(), HostError> {
+        let store = self.id;
+        if let Some(running) = &self.running {
+            running.directory.apply(change);
+        }
+        match change {
+            RegionChange::Region { peer, state } => {
+                context.trace(format_args!("store {store} region {:?}", state.region));
+                let seen = self.on_region(context, *peer, state);
+                seen.map_err(HostError::Violation)?;
+            }
+            RegionChange::Machine(_) => {}
+            RegionChange::Leader {
+                group,
+                peer,
+                leader,
+                term,
+                is_here,
+            } => {
+                context.trace(format_args!(
+                    "store {store} group {group} term {term} leader {leader:?}"
+                ));
+                let Some(running) = &mut self.running else {
+                    return Ok(());
+                };
+                running.leads.remove(group);
+                running.changed.push(*group);
+                if *is_here {
+                    running.leads.insert(*group, *term);
+                    self.check_election(context, *group, *term, *peer)
+                        .map_err(HostError::Violation)?;
+                    context.report.probe("leader_elected");
+                    let seen = context.on_leader(store, *group, *term, *peer);
+                    seen.map_err(HostError::Violation)?;
+                }
+            }
+            RegionChange::Gone { group, .. } => {
+                context.trace(format_args!("store {store} group {group} gone"));
+                context.report.probe("peer_removed");
+                if let Some(running) = &mut self.running {
+                    running.regions.remove(group);
+                    running.leads.remove(group);
+                }
+                context.invariants.on_lease_void(store, *group);
+            }
+        }
+        Ok(())
+    }
+
+    fn on_region(
+        &mut self,
+        context: &mut Context,
+        peer: PeerId,
+        state: &Arc<RegionState>,
+    ) -> Result<(), String> {
+        let region = &state.region;
+        let Some(running) = &mut self.running else {
+            return Ok(());
+        };
+        context.invariants.on_region(self.id, peer, region)?;
+        let before = running.regions.insert(region.id, Arc::clone(state));
+        running.changed.push(region.id);
+        if region.is_joint() {
+            context.report.probe("joint");
+        }
+        let was_joint = before.as_ref().is_some_and(|it| it.region.is_joint());
+        let leads = running.leads.contains_key(&region.id);
+        if leads && self.computer.fails_in_joint && region.is_joint() != was_joint {
+            // M11: around the entering and the leaving the leader may fail at any point.
+            context.report.fault("crash_in_joint");
+            let ios = context.random.between(1, 12);
+            self.computer
+                .env
+                .crash_at(self.computer.env.io_count() + ios);
+        }
+        let version = region.epoch.version;
+        let before = before.filter(|before| before.region.epoch.version < version);
+        if let Some(before) = before {
+            context.report.probe(what_changed(&before, state));
+            let reached = self.versions.entry(region.id).or_default();
+            if *reached >= version {
+                context.report.probe("split_replayed_after_crash");
+            }
+            *reached = version.max(*reached);
+        }
+        Ok(())
+    }
+
+    /// Sources that die of what came of their merge.
+    pub(super) fn note_local(&self, context: &mut Context, message: &LocalMessage) {
+        if let LocalBody::DestroySource { recorded: Some(_) } = message.body {
+            context.report.probe("source_overtaken_by_a_snapshot");
+        }
+    }
+
+    pub(super) fn on_lease(
+        &mut self,
+        context: &mut Context,
+        lease: LeaseCell,
+    ) -> Result<(), HostError> {
+        let until = self.computer.clock.true_instant(lease.valid_until);
+        let Some(running) = &mut self.running else {
+            return Ok(());
+        };
+        let Some(state) = running.regions.get(&lease.group) else {
+            return Err(HostError::Violation(format!(
+                "store {} has a lease of group {}, which is not in service there",
+                self.id, lease.group
+            )));
+        };
+        let replica = running.shard.replica(lease.group);
+        let configuration = replica.map(Replica::configuration);
+        let applied = running.engine.applied(lease.group);
+        context
+            .invariants
+            .rounds
+            .on_lease(self.id, &lease, configuration, applied)
+            .map_err(HostError::Violation)?;
+        context
+            .invariants
+            .on_lease(context.schedule.now(), self.id, &state.region, until)
+            .map_err(HostError::Violation)?;
+        let group = lease.group;
+        if context.random.chance(self.withholds_one_in) {
+            running.directory.void_lease(group);
+        } else if running.directory.grant_lease(&lease) {
+            context.report.probe("read_in_lease");
+            self.post(context, Event::ReadInLease(group));
+        }
+        Ok(())
+    }
+
+    fn check_election(
+        &self,
+        context: &Context,
+        group: GroupId,
+        term: Term,
+        leader: PeerId,
+    ) -> Result<(), String> {
+        let Some(running) = &self.running else {
+            return Ok(());
+        };
+        let Some(replica) = running.shard.replica(group) else {
+            return Ok(());
+        };
+        let log = running.engine.log_reader();
+        let configuration = replica.configuration();
+        let term_at = |index| log.term(group, index);
+        let invariants = &context.invariants;
+        invariants.on_election(group, term, leader, configuration, term_at)
+    }
+
+    /// R10, for leave to read that was asked for.
+    pub(super) fn check_read(
+        &self,
+        context: &Context,
+        group: GroupId,
+        grant: &ReadGrant,
+        asked: &Asked,
+    ) -> Result<(), HostError> {
+        let Some(running) = &self.running else {
+            return Ok(());
+        };
+        let replica = running.shard.replica(group);
+        let leader = replica.filter(|replica| replica.is_leader());
+        let leading = leader.map(|leader| Leading {
+            term: leader.hard_state().term,
+            configuration: leader.configuration(),
+        });
+        let applied = running.engine.applied(group);
+        let term_at = running.engine.log_reader().term(group, grant.index);
+        let read = context
+            .invariants
+            .on_read(group, grant, asked, applied, leading, term_at);
+        read.map_err(HostError::Violation)
+    }
+
+    /// The region as published now, if it is led from here.
+    fn region_led(&self, group: GroupId) -> Option<&Arc<RegionState>> {
+        let running = self.running.as_ref()?;
+        let leads = running.leads.contains_key(&group);
+        leads.then(|| running.regions.get(&group)).flatten()
+    }
+
+    /// What a leader has applied, each with its region before that is published.
+    pub(super) fn applied_as_leader(&self, observed: &[Observed]) -> Vec<Applied> {
+        let applied = |observed: &Observed| Applied {
+            group: observed.group,
+            entry: observed.entry,
+            before: self.region_led(observed.group).cloned(),
+        };
+        observed.iter().map(applied).collect()
+    }
+
+    /// R6, for what a leader acknowledges.
+    pub(super) fn check_acknowledged(
+        &self,
+        context: &Context,
+        applied: &[Applied],
+    ) -> Result<(), HostError> {
+        for Applied {
+            group,
+            entry,
+            before,
+        } in applied
+        {
+            let Some(after) = self.region_led(*group) else {
+                continue;
+            };
+            let before = before.as_ref().map(|before| &before.region);
+            let regions = [before, Some(&after.region)];
+            let invariants = &context.invariants;
+            let acknowledged = invariants.on_acknowledged(*group, *entry, regions);
+            acknowledged.map_err(HostError::Violation)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_progress(&self, context: &mut Context) -> Result<(), HostError> {
+        let Some(running) = &self.running else {
+            return Ok(());
+        };
+        for (group, replica) in running.shard.replicas() {
+            self.check_progress_of(context, running, group, replica)
+                .map_err(HostError::Violation)?;
+        }
+        Ok(())
+    }
+
+    fn check_progress_of(
+        &self,
+        context: &mut Context,
+        running: &Running<S>,
+        group: GroupId,
+        replica: &Replica<S>,
+    ) -> Result<(), String> {
+        let region = replica.region();
+        let hard_state = replica.hard_state();
+        let now = Progress {
+            term: hard_state.term,
+            commit: hard_state.commit,
+            leads: replica.is_leader(),
+            conf_ver: region.map_or(0, |region| region.epoch.conf_ver),
+        };
+        let invariants = &mut context.invariants;
+        let before = invariants.on_progress(self.id, group, replica.peer().id, now)?;
+        // What else it learnt as a follower, or under another membership, says nothing.
+        let counted = before.is_some_and(|before| {
+            let same =
+                (before.term, before.leads, before.conf_ver) == (now.term, now.leads, now.conf_ver);
+            same && now.leads && now.commit > before.commit
+        });
+        match region {
+            Some(region) if counted => {
+                let term_at = running.engine.log_reader().term(group, now.commit);
+                invariants.on_commit(region, now, term_at)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Why a region has a higher version.
+fn what_changed(before: &RegionState, after: &RegionState) -> &'static str {
+    let is_frozen = |state: &RegionState| state.merges.freeze().is_some();
+    if is_frozen(after) && !is_frozen(before) {
+        "merge_frozen"
+    } else if is_frozen(before) && !is_frozen(after) {
+        "merge_rolled_back"
+    } else if before.merges.absorbed != after.merges.absorbed {
+        "merge_applied"
+    } else if before.region.range() == after.region.range() {
+        "merge_declined"
+    } else {
+        "split_applied"
+    }
+}

@@ -1,0 +1,165 @@
+//! What reaches a process and its computer from outside.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_env::CrashMode;
+use tinykv_node::transport::{Resolver, SnapshotHeader};
+use tinykv_raft::LeaderPriority;
+use tinykv_replica::{
+    Event, Heartbeat, ReceivedSnapshot, RegionState, SnapshotHandle, SnapshotSend, StateMachine,
+    StoreId,
+};
+
+use super::super::envelope::{Envelope, Opened, through_the_wire};
+use super::super::event::Context;
+use super::super::process::AnyHost;
+use super::{Computer, Host, HostError, Hurt, without_faults};
+
+/// So much of the newest segment is durable before an older one is damaged: frames in there tell
+/// that the older one was durable.
+const PROOF_BYTES: u64 = 12 << 10;
+
+impl<S: StateMachine> AnyHost for Host<S> {
+    fn life(&self) -> u64 {
+        self.life
+    }
+
+    fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    fn computer(&mut self) -> &mut Computer {
+        &mut self.computer
+    }
+
+    fn crash(&mut self, mode: CrashMode) {
+        if self.computer.sync_has_failed() && self.computer.hurt.is_none() {
+            self.computer.hurt = Some(Hurt::CrashedAtFailedSync);
+        }
+        self.running = None;
+        self.life += 1;
+        self.computer.paused_until = Duration::ZERO;
+        self.computer.failing_sync = None;
+        self.computer.env.crash(mode);
+    }
+
+    fn post(&mut self, context: &mut Context, event: Event) {
+        Host::post(self, context, event);
+    }
+
+    fn set_leader_priority(&mut self, context: &mut Context, leader_priority: LeaderPriority) {
+        self.config.leader_priority = leader_priority;
+        self.post(context, Event::SetLeaderPriority(leader_priority));
+    }
+
+    fn leads(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| !running.leads.is_empty())
+    }
+
+    fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat) {
+        let now = self.local(context);
+        if let Some(running) = &mut self.running {
+            running.liveness.on_heartbeat(from, heartbeat, now);
+            self.poll_liveness(context);
+        }
+    }
+
+    fn on_unreachable(&mut self, context: &mut Context, gone: StoreId) {
+        let now = self.local(context);
+        if let Some(running) = &mut self.running {
+            running.liveness.on_unreachable(gone, now);
+        }
+        self.post(context, Event::StoreUnreachable(gone));
+    }
+
+    fn deliver(&mut self, context: &mut Context, envelope: &Envelope) {
+        let Some(running) = &self.running else {
+            return;
+        };
+        let log_keeps_up = !running.log_is_stuck;
+        let registered = self.destination(envelope.from());
+        let opened = envelope.open(&running.roster, self.life, registered.as_ref());
+        let (messages, restarted, introduced) = match opened {
+            Opened::Refused(why) => return context.report.probe(why),
+            Opened::Messages {
+                messages,
+                restarted,
+                introduced,
+            } => (messages, restarted, introduced),
+        };
+        if let (Some(destination), Some(resolver)) = (introduced, &self.resolver) {
+            context.report.probe("member_introduced_itself");
+            resolver.introduced(envelope.from(), destination);
+        }
+        for message in messages {
+            if restarted {
+                self.post(context, Event::StoreDead(message.from.store));
+            }
+            if log_keeps_up || !message.carries_entries() {
+                self.post(context, Event::Message(message));
+            }
+        }
+    }
+
+    fn receive_snapshot(
+        &mut self,
+        context: &mut Context,
+        send: SnapshotSend,
+        data: &[(Bytes, Bytes)],
+    ) -> Result<bool, HostError> {
+        let Some(running) = &mut self.running else {
+            return Ok(false);
+        };
+        let handle = SnapshotHandle(running.next_snapshot);
+        running.next_snapshot += 1;
+        if let Err(error) = self.keep_snapshot(handle, data) {
+            return match self.engine_failure(&error) {
+                Some(failure) => Err(failure),
+                None => {
+                    context.report.probe("snapshot_without_space");
+                    Ok(false)
+                }
+            };
+        }
+        let header = through_the_wire(&SnapshotHeader {
+            message: send.message,
+            state: RegionState::clone(&send.state),
+        });
+        let received = ReceivedSnapshot {
+            message: header.message,
+            state: header.state,
+            handle,
+        };
+        self.post(context, Event::SnapshotReceived(Box::new(received)));
+        Ok(true)
+    }
+
+    fn damage_log(&mut self, place: u64) -> bool {
+        let Some(running) = &self.running else {
+            return false;
+        };
+        let status = running.wal.status();
+        let (segment, offset) = (status.durable.0 >> 32, status.durable.0 & 0xffff_ffff);
+        if status.segments_used < 2 || status.end.0 >> 32 != segment || offset < PROOF_BYTES {
+            return false;
+        }
+        let file = without_faults(&self.computer.env, || self.computer.file_of(segment - 1));
+        let Some((path, len)) = file else {
+            return false;
+        };
+        // In the first frame: it is one of the log for certain.
+        let offset = place % len;
+        let flipped = self
+            .computer
+            .env
+            .flip(Path::new(&path), offset, 1 << (place % 8));
+        let flipped = flipped.is_ok();
+        if flipped {
+            self.computer.hurt = Some(Hurt::DamagedLog);
+        }
+        flipped
+    }
+}

@@ -1,0 +1,264 @@
+//! The production code of a store in one life of its process: the service for clients, registration,
+//! heartbeats, orders, splits, orphans and tombstones.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tinykv_env::SimEnv;
+use tinykv_node::failure::Failure;
+use tinykv_node::identity::{DataDir, Role};
+use tinykv_node::leader_priority::Shortage;
+use tinykv_node::memory::{Memory, Shares};
+use tinykv_node::node::Hooks;
+use tinykv_node::process::Stop;
+use tinykv_node::slowness::Latencies;
+use tinykv_node::spawn::Fatal;
+use tinykv_node::transport::{Reach, Unreachable};
+use tinykv_proto::metapb;
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
+use tinykv_store::clock::PlacementClock;
+use tinykv_store::load_split::watch::Thresholds;
+use tinykv_store::machine::RawMachine;
+use tinykv_store::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
+use tinykv_store::service::Calls;
+use tinykv_store::splitting::Splitter;
+use tinykv_store::splitting::sizes::Sizes;
+
+use super::super::envelope::{CLUSTER, starts};
+use super::super::event::{Asker, Context};
+use super::super::host::{Host, Running};
+use super::super::runtime::{Runtime, Syscalls, set_clocks};
+use super::super::watched::Watched;
+use super::link::Link;
+use super::platform::{Condition, SimPlatform};
+use super::{FIRST_STORE, address};
+
+/// Everything is shorter than in a process.
+const INTERVALS: Intervals = Intervals {
+    store_heartbeat_max: Duration::from_millis(400),
+    region_at_rest_s: 2,
+    region_under_way: Duration::from_millis(150),
+    down_after: Duration::from_secs(1),
+    order_time_max: Duration::from_secs(2),
+    orphan_search: Duration::from_millis(500),
+    leaderless: Duration::from_secs(3),
+    raw_lock_life: Duration::from_millis(600),
+    collection: Duration::from_millis(300),
+};
+
+/// What the process plans with.
+const MEMORY_BYTES: u64 = 1 << 30;
+
+/// See the module.
+pub(super) struct Life {
+    pub(super) runtime: Runtime<Watched<RawMachine>>,
+    pub(super) reporting: Reporting,
+    pub(super) calls: Calls,
+    pub(super) platform: Arc<SimPlatform>,
+    /// Why the process has to end for good.
+    failure: Arc<Mutex<Option<Failure>>>,
+    reach: Reach,
+    connected: BTreeSet<StoreId>,
+    damaged: BTreeSet<GroupId>,
+}
+
+impl Life {
+    /// A process that was just started.
+    pub(super) fn new(
+        host: &Host<Watched<RawMachine>>,
+        running: &Running<Watched<RawMachine>>,
+        env: &SimEnv,
+        link: &Arc<Link>,
+    ) -> Life {
+        let syscalls = Arc::new(Syscalls::default());
+        let platform = Arc::new(SimPlatform {
+            syscalls: Arc::clone(&syscalls),
+            env: env.clone(),
+            starts: starts(host.id, host.life),
+            directory: Arc::clone(&running.directory),
+            lsm: running.engine.lsm().clone(),
+            latencies: Latencies::default(),
+            link: Arc::clone(link),
+            condition: Mutex::default(),
+            writes: Arc::default(),
+        });
+        let failure = Arc::new(Mutex::new(None));
+        let noted = Arc::clone(&failure);
+        let changed_regions = Arc::new(ChangedRegions::default());
+        let time_max = INTERVALS.order_time_max;
+        let splitter = Splitter::new(platform.clone(), Arc::clone(&changed_regions), time_max);
+        let reporting = Reporting {
+            platform: platform.clone(),
+            store: host.id,
+            data_dir: PathBuf::new(),
+            intervals: INTERVALS,
+            clock: Arc::new(PlacementClock::default()),
+            changed_regions,
+            told: Arc::new(Told::new(open(env, host.id).record())),
+            splitter: Arc::new(splitter),
+            sizes: Arc::new(Sizes::default()),
+            flows: Arc::new(Flows::default()),
+            lock_waits: Arc::default(),
+            long_reads: Arc::default(),
+            stop: Stop::new(),
+            fatal: Fatal::new(move |failure| {
+                *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
+            }),
+        };
+        let shares = Shares::of(MEMORY_BYTES);
+        let memories = (&shares, Memory::new(&shares));
+        let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories);
+        Life {
+            runtime: Runtime::new(syscalls),
+            reporting,
+            calls,
+            platform,
+            failure,
+            reach: Reach::default(),
+            connected: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+        }
+    }
+
+    /// There is a cluster to report to.
+    pub(super) fn join(&mut self, log_was_damaged: bool) {
+        let reporting = self.reporting.clone();
+        self.runtime.spawn(live(reporting, log_was_damaged));
+    }
+
+    /// Runs the tasks until all wait; the failure with which the process has to end.
+    pub(super) fn run(
+        &mut self,
+        context: &mut Context,
+        host: &mut Host<Watched<RawMachine>>,
+    ) -> Option<Failure> {
+        if self.runtime.is_awake() {
+            set_clocks(&self.platform.env, context, host);
+            let (id, life) = (host.id, host.life);
+            self.runtime
+                .run(context, host, Asker::Store { id, life }, note);
+        }
+        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        failure.take()
+    }
+
+    /// Lets the process notice its condition.
+    pub(super) fn look(
+        &mut self,
+        context: &mut Context,
+        host: &Host<Watched<RawMachine>>,
+        shortage: &Shortage,
+    ) {
+        let unreachable = self.unreachable(context, host);
+        self.platform.set_condition(Condition {
+            unreachable,
+            connected: self.connected.clone(),
+            is_out_of_space: shortage.is_short(),
+            shortage_lasts: shortage.is_lasting(host.local(context)),
+        });
+        let damaged: BTreeSet<GroupId> = host.damaged().into_iter().map(GroupId).collect();
+        let changed_regions = &self.reporting.changed_regions;
+        for group in damaged.difference(&self.damaged) {
+            Hooks::damaged(changed_regions.as_ref(), *group, PeerId(0));
+        }
+        for group in self.damaged.difference(&damaged).copied() {
+            let peer = PeerId(0);
+            changed_regions.region_changed(&RegionChange::Gone { group, peer });
+        }
+        self.damaged = damaged;
+    }
+
+    /// Tries all other stores, and says which cannot be reached.
+    fn unreachable(
+        &mut self,
+        context: &mut Context,
+        host: &Host<Watched<RawMachine>>,
+    ) -> Vec<Unreachable> {
+        let (own, now) = (host.id, host.local(context));
+        for store in context.lives.keys().copied() {
+            if store == own || store.0 < FIRST_STORE {
+                continue;
+            }
+            match (
+                context.network.is_cut(own.0, store.0),
+                self.connected.contains(&store),
+            ) {
+                (false, true) => {}
+                (false, false) => {
+                    self.reach.begin(store, true, now);
+                    self.reach.connect(store, now);
+                    self.connected.insert(store);
+                }
+                (true, _) => {
+                    self.reach.begin(store, true, now);
+                    self.reach.fail(store, "", "cut off", now);
+                    self.connected.remove(&store);
+                }
+            }
+        }
+        let unreachable = self.reach.unreachable(now);
+        if !unreachable.is_empty() {
+            context.report.probe("store_told_as_unreachable");
+        }
+        unreachable
+    }
+}
+
+/// What a process does once it has its identity.
+async fn live(reporting: Reporting, log_was_damaged: bool) {
+    if let Err(failure) = join(&reporting, log_was_damaged).await {
+        reporting.fatal.report(failure);
+    }
+}
+
+async fn join(reporting: &Reporting, log_was_damaged: bool) -> Result<(), Failure> {
+    let card = metapb::Store {
+        id: reporting.store.0,
+        address: address(reporting.store),
+        ..metapb::Store::default()
+    };
+    if reporting.register(&card).await? {
+        if log_was_damaged {
+            reporting.tell_new_peers().await?;
+        }
+        for (name, task) in reporting.tasks(0, Thresholds::default()) {
+            reporting.platform.spawn(name, task);
+        }
+    }
+    Ok(())
+}
+
+/// The directory with the store's identity.
+fn open(env: &SimEnv, store: StoreId) -> DataDir {
+    let dir = DataDir::open(env.shared(), Path::new("store"), Role::Store);
+    let mut dir = dir.expect("nothing fails on that disk");
+    if dir.identity().is_none() {
+        dir.establish(CLUSTER, store.0)
+            .expect("nothing fails on that disk");
+    }
+    dir
+}
+
+/// What the shard is told and asked.
+fn note(context: &mut Context, event: &Event) {
+    match event {
+        Event::Admin(request) => match &request.action {
+            AdminAction::ChangePeers { changes, .. } if changes.len() > 1 => {
+                context.report.probe("joint_order");
+            }
+            AdminAction::Split { ids, .. } => {
+                for child in ids {
+                    context.invariants.on_child(request.group, child.region);
+                }
+            }
+            _ => {}
+        },
+        Event::Destroy { .. } => context.report.probe("orphan_destroyed"),
+        Event::ForgetTombstone { .. } => context.report.probe("tombstone_forgotten"),
+        Event::NewPeersFrom(_) => context.report.probe("new_peers_told_by_their_ids"),
+        _ => {}
+    }
+}

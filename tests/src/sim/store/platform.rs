@@ -1,0 +1,436 @@
+//! What the production code of a store runs on here: a host, and placement behind the simulated network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_env::{Env, SimEnv};
+use tinykv_lsm::Lsm;
+use tinykv_node::directory::Directory;
+use tinykv_node::handle::Target;
+use tinykv_node::identity::Starts;
+use tinykv_node::pool::PoolClosed;
+use tinykv_node::slowness::Latencies;
+use tinykv_node::transport::Unreachable;
+use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::{metapb, pdpb, placement};
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{
+    AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, Presence, Proposal,
+    ReadRequest, RegionEpoch, StoreId,
+};
+use tinykv_store::command::Reply as Applied;
+use tinykv_store::machine::RawMachine;
+use tinykv_store::placement::CallError;
+use tinykv_store::platform::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
+use tinykv_store::service::convert;
+use tinykv_transaction::Timestamp;
+use tokio::sync::mpsc;
+
+use super::super::placement::{Question, Reply};
+use super::super::runtime::{Syscall, Syscalls};
+use super::super::transactions::Errand;
+use super::super::watched::Watched;
+use super::link::Link;
+use super::writes::Writes;
+
+/// A member that does not answer for so long is not asked any more.
+const CALL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub(super) struct SimPlatform {
+    pub(super) syscalls: Arc<Syscalls<Watched<RawMachine>>>,
+    pub(super) env: SimEnv,
+    pub(super) starts: Starts,
+    pub(super) directory: Arc<Directory>,
+    pub(super) lsm: Lsm,
+    pub(super) latencies: Latencies,
+    pub(super) link: Arc<Link>,
+    pub(super) condition: Mutex<Condition>,
+    pub(super) writes: Arc<Writes>,
+}
+
+/// What a process notices about itself now and then.
+#[derive(Default)]
+pub(super) struct Condition {
+    pub(super) unreachable: Vec<Unreachable>,
+    pub(super) connected: BTreeSet<StoreId>,
+    pub(super) is_out_of_space: bool,
+    pub(super) shortage_lasts: bool,
+}
+
+impl SimPlatform {
+    async fn errand<T: Send + 'static>(
+        &self,
+        deadline: Duration,
+        errand: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> Errand + Send,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            answer = self.syscalls.ask(|done| Syscall::CallLeader(errand(done))) => Some(answer),
+            () = self.syscalls.sleep(deadline.saturating_sub(self.env.now())) => None,
+        }
+    }
+
+    pub(super) fn set_condition(&self, condition: Condition) {
+        *self
+            .condition
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = condition;
+    }
+
+    fn condition<T>(&self, look: impl FnOnce(&Condition) -> T) -> T {
+        let condition = self.condition.lock();
+        look(&condition.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Calls the member that is believed to lead placement.
+    fn call<'a, T: Send + 'a>(
+        &'a self,
+        question: Question,
+        read: impl FnOnce(Reply) -> Option<Result<T, CallError>> + Send + 'a,
+    ) -> Called<'a, T> {
+        Box::pin(async move {
+            let member = self.link.member().ok_or_else(no_answer)?;
+            if self.link.is_outdated(self.env.now()) {
+                let members = Question::Members(pdpb::GetMembersRequest::default());
+                self.syscalls.make(Syscall::Tell(member, members));
+            }
+            let answer = self
+                .syscalls
+                .ask(move |done| Syscall::Call(member, question, done));
+            let reply = tokio::select! {
+                biased;
+                reply = answer => read(reply),
+                () = self.syscalls.sleep(CALL_TIME_MAX) => None,
+            };
+            reply.unwrap_or_else(|| {
+                self.link.turn_away(member);
+                Err(no_answer())
+            })
+        })
+    }
+}
+
+fn no_answer() -> CallError {
+    CallError::Unreachable {
+        addresses: String::new(),
+        reason: String::new(),
+    }
+}
+
+/// The answer, unless its header says that the call is refused.
+fn accepted<T>(header: Option<&pdpb::ResponseHeader>, answer: T) -> Option<Result<T, CallError>> {
+    let error = header.and_then(|header| header.error.as_ref());
+    Some(match error {
+        None => Ok(answer),
+        Some(error) => Err(CallError::Refused {
+            kind: error.r#type(),
+            message: error.message.clone(),
+        }),
+    })
+}
+
+fn found(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
+    match reply {
+        Reply::Region(it) => Some(Ok(it.region)),
+        _ => None,
+    }
+}
+
+impl Platform for SimPlatform {
+    fn env(&self) -> &dyn Env {
+        &self.env
+    }
+
+    fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()> {
+        self.syscalls.sleep(time)
+    }
+
+    fn spawn(&self, _name: &'static str, task: PlatformFuture<'static, ()>) {
+        let task = match self.writes.current() {
+            Some(mark) => self.writes.carry_out(mark, task),
+            None => task,
+        };
+        self.syscalls.make(Syscall::Spawn(task));
+    }
+
+    fn run_blocking(
+        &self,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> PlatformFuture<'_, Result<(), PoolClosed>> {
+        work();
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    fn lsm(&self) -> &Lsm {
+        &self.lsm
+    }
+
+    fn statuses_of<'a>(
+        &'a self,
+        groups: &'a [GroupId],
+    ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>> {
+        let groups = groups.to_vec();
+        self.syscalls.look(move |shard| {
+            let status = |group| Some((group, shard.status(group)?));
+            groups.into_iter().filter_map(status).collect()
+        })
+    }
+
+    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Applied>> {
+        let (writes, mark) = (Arc::clone(&self.writes), self.writes.current());
+        self.syscalls.request(move |waiter| {
+            if let Some(mark) = mark {
+                writes.on_proposed(waiter, mark);
+            }
+            Event::Propose(Proposal {
+                group: target.group,
+                peer: target.peer,
+                term: target.term,
+                command,
+                deadline: target.deadline,
+                answer_by: target.answer_by,
+                waiter,
+            })
+        })
+    }
+
+    fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Applied>> {
+        self.syscalls.request(move |waiter| {
+            Event::Read(ReadRequest {
+                group: target.group,
+                peer: target.peer,
+                epoch: Some(epoch),
+                deadline: target.deadline,
+                waiter,
+            })
+        })
+    }
+
+    fn admin(
+        &self,
+        group: GroupId,
+        action: AdminAction,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Outcome<Applied>> {
+        self.syscalls.request(move |waiter| {
+            Event::Admin(AdminRequest {
+                group,
+                action,
+                deadline,
+                waiter: Some(waiter),
+            })
+        })
+    }
+
+    fn destroy(&self, group: GroupId, peer: PeerId) {
+        let destroy = Event::Destroy { group, peer };
+        self.syscalls.make(Syscall::Post(destroy));
+    }
+
+    fn tombstones(
+        &self,
+        above: GroupId,
+        count_max: usize,
+    ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>> {
+        self.syscalls
+            .look(move |shard| shard.tombstones(above).take(count_max).collect())
+    }
+
+    fn forget_tombstone(&self, group: GroupId, peer: PeerId) {
+        let forget = Event::ForgetTombstone { group, peer };
+        self.syscalls.make(Syscall::Post(forget));
+    }
+
+    fn presence(&self) -> PlatformFuture<'_, Option<Presence>> {
+        self.syscalls.look(|shard| Some(shard.presence()))
+    }
+
+    fn latencies(&self) -> &Latencies {
+        &self.latencies
+    }
+
+    fn new_peers_from(&self, first: PeerId) {
+        self.syscalls
+            .make(Syscall::Post(Event::NewPeersFrom(first)));
+    }
+
+    fn unreachable(&self) -> Vec<Unreachable> {
+        self.condition(|it| it.unreachable.clone())
+    }
+
+    fn is_connected(&self, store: StoreId) -> bool {
+        self.condition(|it| it.connected.contains(&store))
+    }
+
+    fn disk_is_low(&self) -> bool {
+        let is_low = self.is_out_of_space();
+        if is_low && self.writes.current().is_some() {
+            self.syscalls
+                .make(Syscall::Probe("write_came_to_a_full_disk"));
+        }
+        is_low
+    }
+
+    fn shortage_lasts(&self) -> bool {
+        self.condition(|it| it.shortage_lasts)
+    }
+
+    fn is_out_of_space(&self) -> bool {
+        self.condition(|it| it.is_out_of_space)
+    }
+
+    fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
+        let request = pdpb::PutStoreRequest {
+            store: Some(store),
+            cluster_version_max: CLUSTER_VERSION_MAX,
+            starts: self.starts.to_proto(),
+            ..pdpb::PutStoreRequest::default()
+        };
+        self.call(Question::PutStore(request), |reply| match reply {
+            Reply::StorePut(it) => accepted(it.header.as_ref(), ()),
+            _ => None,
+        })
+    }
+
+    fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>> {
+        let request = pdpb::AllocIdRequest {
+            count,
+            ..pdpb::AllocIdRequest::default()
+        };
+        self.call(Question::FreshId(request), move |reply| match reply {
+            Reply::FreshId(it) => {
+                accepted(it.header.as_ref(), it.id + 1 - u64::from(count)..=it.id)
+            }
+            _ => None,
+        })
+    }
+
+    fn timestamp(&self) -> Called<'_, Timestamp> {
+        let request = pdpb::TsoRequest {
+            count: 1,
+            ..pdpb::TsoRequest::default()
+        };
+        self.call(Question::Timestamps(request), |reply| match reply {
+            Reply::Timestamps(it) => accepted(
+                it.header.as_ref(),
+                convert::timestamp(it.timestamp.unwrap_or_default()),
+            ),
+            _ => None,
+        })
+    }
+
+    fn store_heartbeat(
+        &self,
+        heartbeat: pdpb::StoreHeartbeatRequest,
+    ) -> Called<'_, pdpb::StoreHeartbeatResponse> {
+        self.call(Question::StoreHeartbeat(heartbeat), |reply| match reply {
+            Reply::StoreHeartbeat(it) => accepted(it.header.clone().as_ref(), it),
+            _ => None,
+        })
+    }
+
+    fn report_lock_waits(
+        &self,
+        report: placement::ReportLockWaitsRequest,
+    ) -> Called<'_, Vec<placement::Deadlock>> {
+        self.call(Question::LockWaits(report), |reply| match reply {
+            Reply::Deadlocks(it) => accepted(it.header.as_ref(), it.deadlocks),
+            _ => None,
+        })
+    }
+
+    fn region_heartbeats(
+        &self,
+        mut heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
+    ) -> Called<'_, Orders> {
+        Box::pin(async move {
+            let member = self.link.member().ok_or_else(no_answer)?;
+            let syscalls = Arc::clone(&self.syscalls);
+            let send = async move {
+                while let Some(heartbeat) = heartbeats.recv().await {
+                    syscalls.make(Syscall::Tell(member, Question::RegionHeartbeat(heartbeat)));
+                }
+            };
+            self.syscalls.make(Syscall::Spawn(Box::pin(send)));
+            Ok(self.link.open(member))
+        })
+    }
+
+    fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>> {
+        let request = pdpb::GetRegionByIdRequest {
+            region_id: region.0,
+            ..pdpb::GetRegionByIdRequest::default()
+        };
+        self.call(Question::Region(request), found)
+    }
+
+    fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>> {
+        let request = pdpb::GetRegionRequest {
+            region_key: key.to_vec().into(),
+            ..pdpb::GetRegionRequest::default()
+        };
+        self.call(Question::Locate(request), found)
+    }
+
+    fn ask_batch_split<'a>(
+        &'a self,
+        region: metapb::Region,
+        keys: &'a [Bytes],
+        reason: pdpb::SplitReason,
+    ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
+        let request = pdpb::AskBatchSplitRequest {
+            region: Some(region),
+            split_count: u32::try_from(keys.len()).unwrap_or(u32::MAX),
+            split_keys: keys.to_vec(),
+            reason: reason.into(),
+            ..pdpb::AskBatchSplitRequest::default()
+        };
+        self.call(Question::SplitIds(request), |reply| match reply {
+            Reply::SplitIds(it) => accepted(it.header.as_ref(), (it.ids, it.split_keys)),
+            _ => None,
+        })
+    }
+
+    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()> {
+        let request = pdpb::ReportBatchSplitRequest {
+            regions,
+            ..pdpb::ReportBatchSplitRequest::default()
+        };
+        self.call(Question::Split(request), |reply| match reply {
+            Reply::Done => Some(Ok(())),
+            _ => None,
+        })
+    }
+
+    fn call_leader(
+        &self,
+        key: Bytes,
+        call: RegionCall,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RegionAnswer>> {
+        Box::pin(self.errand(deadline, |done| {
+            Errand::Transactional(key, Box::new(call), done)
+        }))
+    }
+
+    fn call_raw_leader(
+        &self,
+        key: Bytes,
+        request: RawLockingRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawLockingResponse>> {
+        Box::pin(self.errand(deadline, |done| Errand::Raw(key, Box::new(request), done)))
+    }
+
+    /// The next call that fails turns to another member.
+    fn forget_leader(&self) {}
+}

@@ -1,0 +1,62 @@
+//! What administrators ask placement for: empty a store, keep it from leading, spread the regions.
+
+use tinykv_placement::state::{State, StoreLife};
+use tinykv_proto::placement::{
+    DrainRequest, EvictLeadersRequest, Eviction, Leaving, ScatterRequest,
+};
+use tinykv_replica::StoreId;
+
+use super::super::event::Asker;
+use super::super::faults::AdminCall;
+use super::super::placement::Question;
+use super::World;
+
+impl World {
+    /// Asks the leader of placement, if there is one.
+    pub(super) fn call_as_admin(&mut self, call: AdminCall, store: usize) -> bool {
+        let serving = self.serving_member().and_then(|id| self.member_index(id));
+        let Some(member) = serving.map(|index| &self.members[index]) else {
+            return false;
+        };
+        let to = member.host.id;
+        let store = self.stores[store % self.stores.len()].host.id;
+        let question = match call {
+            AdminCall::Drain => drain(&member.state.read(), store),
+            AdminCall::EvictLeaders => evict_leaders(&member.state.read(), store),
+            AdminCall::Scatter => Question::Scatter(ScatterRequest {
+                begin: true,
+                ..ScatterRequest::default()
+            }),
+        };
+        self.context.ask(Asker::Operator, to, 0, question);
+        true
+    }
+}
+
+/// Empties a store, unless one is being emptied: that may stay.
+fn drain(state: &State, store: StoreId) -> Question {
+    let mut stores = state.stores().values();
+    let leaving = stores.find(|store| store.life == StoreLife::Leaving);
+    let (store, leaving) = match leaving {
+        Some(leaving) => (leaving.id, Leaving::End),
+        None => (store, Leaving::Begin),
+    };
+    Question::Drain(DrainRequest {
+        store_id: store.0,
+        leaving: leaving.into(),
+        ..DrainRequest::default()
+    })
+}
+
+/// Keeps a store from leading, or lets it lead again.
+fn evict_leaders(state: &State, store: StoreId) -> Question {
+    let eviction = match state.evicted().contains(&store) {
+        true => Eviction::End,
+        false => Eviction::Begin,
+    };
+    Question::EvictLeaders(EvictLeadersRequest {
+        store_id: store.0,
+        eviction: eviction.into(),
+        ..EvictLeadersRequest::default()
+    })
+}

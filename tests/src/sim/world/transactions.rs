@@ -1,0 +1,90 @@
+//! The bank: its tellers send, wait and are answered.
+
+use tinykv_keys::Asker;
+use tinykv_proto::pdpb;
+use tinykv_replica::Region;
+use tinykv_store::space;
+
+use super::super::event::{SimEvent, client_address};
+use super::super::placement::{Question, located};
+use super::super::transactions::{Bank, Syscall};
+use super::World;
+
+impl World {
+    /// Something happens to the bank, and its tellers go on.
+    pub(super) fn at_bank(&mut self, happen: impl FnOnce(&mut Bank)) {
+        let now = self.context.now();
+        let Some(bank) = &mut self.bank else { return };
+        happen(bank);
+        loop {
+            let Some(bank) = &mut self.bank else { return };
+            let syscalls = bank.run(now);
+            for probe in bank.take_probes() {
+                self.context.report.probe(probe);
+            }
+            if syscalls.is_empty() {
+                return;
+            }
+            for syscall in syscalls {
+                self.grant(syscall);
+            }
+        }
+    }
+
+    /// The bank calls leaders for stores.
+    pub(super) fn run_errands(&mut self) {
+        let errands = std::mem::take(&mut self.context.errands);
+        if !errands.is_empty() {
+            self.at_bank(|bank| {
+                errands
+                    .into_iter()
+                    .for_each(|errand| bank.run_errand(errand))
+            });
+        }
+    }
+
+    /// Whether this is the bank's number among the clients.
+    pub(super) fn is_bank(&self, client: usize) -> bool {
+        client == self.clients.len()
+    }
+
+    fn grant(&mut self, syscall: Syscall) {
+        let (now, client) = (self.context.now(), self.clients.len());
+        let Some(bank) = &mut self.bank else { return };
+        match syscall {
+            Syscall::Spawn(task) => bank.spawn(task),
+            Syscall::Sleep(time, done) => {
+                let attempt = bank.await_time(done);
+                let reminder = SimEvent::Remind { client, attempt };
+                self.context.schedule.after(time, reminder);
+            }
+            Syscall::Send(to, packet, done) => {
+                bank.await_answer(packet.mark.call, done);
+                let context = &mut self.context;
+                let address = client_address(client);
+                let delays = context.network.send(address, to.0, &mut context.random);
+                if let Some(delay) = delays.first() {
+                    let call = SimEvent::Call { to, packet };
+                    context.schedule.after(*delay, call);
+                }
+            }
+            Syscall::Locate(asker, key, done) => {
+                let holds = |region: &Region| match asker {
+                    Asker::Raw => space::bounds(region).contains_raw(&key),
+                    _ => space::bounds(region).contains_encoded(&key),
+                };
+                let told = located(self.omniscience(holds), asker);
+                let _gave_up_waiting = done.send(told);
+            }
+            Syscall::Draw(done) => {
+                let asked = now.as_nanos() as u64;
+                bank.await_timestamp(asked, done);
+                let request = pdpb::TsoRequest {
+                    count: 1,
+                    ..pdpb::TsoRequest::default()
+                };
+                self.ask_for(client, asked, Question::Timestamps(request));
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The commands of docs/security.md as they stand, on three hosts that are network namespaces. Needs root.
+
+use std::process::Command;
+
+use super::{PROGRAM, repository};
+
+#[test]
+fn ten_commands_lead_to_two_applications_that_cannot_see_each_other() {
+    // Network, mounts and processes all end with the script.
+    let isolated = || {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--net",
+            "--mount",
+            "--pid",
+            "--kill-child",
+            "timeout",
+            "120",
+        ]);
+        command
+    };
+    if !isolated()
+        .args(["ip", "link", "add", "type", "bridge"])
+        .output()
+        .is_ok_and(|it| it.status.success())
+    {
+        return println!("SKIPPED: the security guide needs root, unshare and ip");
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut script = isolated();
+    script
+        .arg("bash")
+        .arg(repository("tests/tests/security/guide.sh"))
+        .arg(PROGRAM)
+        .arg(repository("docs/security.md"));
+    let output = script
+        .current_dir(&dir)
+        .env("XDG_CONFIG_HOME", dir.path())
+        .output()
+        .expect("it runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}

@@ -1,0 +1,118 @@
+//! From plain to TLS, and through a rotation of everything, under load of which no call may fail.
+
+use std::time::Duration;
+
+use tinykv_client::Credentials;
+use tinykv_tests::cluster::exact::ExactLoad;
+
+use super::Secured;
+use super::callers::page;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_call_fails_on_the_way_to_tls_and_through_rotations() {
+    let mut secured = Secured::planned(3, 3).await;
+    secured.cluster.start_all().expect("they start");
+    secured.until_healthy().await;
+
+    let load = secured.load(Credentials::default()).await;
+    secured.restart_in_turn("optional").await;
+    secured.finish(load).await;
+
+    secured.save_profile().await;
+    secured.done("user add admin admin --cluster").await;
+    secured
+        .done("user add app write --prefix k --password")
+        .await;
+    let load = secured.load(secured.password("app")).await;
+    secured.restart_in_turn("required").await;
+    secured.done("auth enable").await;
+    let token = secured.done("user password app --token --keep-old").await;
+    secured.finish(load).await;
+
+    let load = secured
+        .load(Credentials::token(secured.tls(), &token).expect("a token"))
+        .await;
+    secured.done("user password app --drop-old").await;
+    secured
+        .refused("--user app get k000", "password or token is wrong")
+        .await;
+    secured.done("cert issue app").await;
+    secured.done("cert rotate").await;
+    secured.until_all_show("TinyKV authority", 2).await;
+    std::fs::copy(secured.file("certs/ca.crt"), secured.file("both.crt")).expect("a copy");
+    secured.done("cert issue admin --replace").await;
+    secured
+        .done("cert issue process --host 127.0.0.1 --days 29 --replace")
+        .await;
+    let named = async || {
+        secured
+            .ctl("status")
+            .await
+            .stdout
+            .escape_ascii()
+            .to_string()
+            .matches("which expires at")
+            .count()
+            == 6
+    };
+    secured
+        .until("status names each new certificate", named)
+        .await;
+    let old = "--tls-ca both.crt --tls-cert certs/app.crt --tls-key certs/app.key";
+    secured.done(&format!("{old} get k000")).await;
+    secured.done("cert retire").await;
+    secured.until_all_show("TinyKV authority", 1).await;
+    secured
+        .refused(&format!("{old} store list"), "no placement member answers")
+        .await;
+    // Every connection is made anew, with certificates that its other end has loaded while it ran.
+    secured.restart_in_turn("required").await;
+    secured.finish(load).await;
+}
+
+impl Secured {
+    async fn load(&self, credentials: Credentials) -> ExactLoad {
+        let (writing, reading) = (self.client(credentials.clone()), self.client(credentials));
+        ExactLoad::start(&writing, &reading, 2)
+            .await
+            .expect("the first calls")
+    }
+
+    async fn finish(&self, load: ExactLoad) {
+        let calls = load.calls();
+        let more = self.until("more calls", async || load.calls() > calls + 20);
+        let _told_below = tokio::time::timeout(Duration::from_secs(20), more).await;
+        let seen = load.stop().await;
+        assert!(
+            seen.as_ref().is_ok_and(|it| it.writes > 0),
+            "{seen:?}\n{}",
+            self.cluster.logs()
+        );
+        println!("{seen:?}");
+    }
+
+    async fn restart_in_turn(&mut self, mode: &str) {
+        for node in self.cluster.nodes() {
+            self.cluster.signal(node, libc::SIGTERM).expect("it runs");
+            let status = self.cluster.end_of(node).await.expect("it ends");
+            assert!(status.success(), "{}", self.cluster.logs());
+            self.set_tls(node, mode);
+            self.cluster.start(node).expect("it starts");
+            self.until_healthy().await;
+        }
+    }
+
+    async fn until_all_show(&self, certificate: &str, count: usize) {
+        for node in self.cluster.nodes() {
+            let (admin, address) = (self.certificate("admin"), self.cluster.address(node));
+            let shows = async || {
+                page(&admin, address, "/metrics")
+                    .await
+                    .matches(certificate)
+                    .count()
+                    == count
+            };
+            self.until("the authorities are loaded", shows).await;
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Raw keys of several regions are written as one.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tinykv_client::{Bytes, LeaderCalls, Options, RawClient, WriteBatch};
+use tinykv_proto::store::RawLockingRequest;
+use tinykv_store::command::Operation;
+use tinykv_store::command::locking::{
+    Answer, Claim, Decision, Intent, Locking, Preparation, Status,
+};
+use tinykv_store::value::StoredValue;
+use tokio::time::Instant;
+
+use super::{PATIENCE, key, with_cluster};
+
+#[test]
+fn batches_are_whole_and_dead_coordinators_leave_nothing() {
+    with_cluster(async |cluster, _| {
+        let client = RawClient::new(&cluster.placements(), Options { deadline: PATIENCE });
+        let keys: Vec<Bytes> = (0..10).map(|it| key(it * 19).into()).collect();
+        let all = |value: String| {
+            keys.iter().fold(WriteBatch::new(), |it, key| {
+                it.put(key.clone(), value.clone())
+            })
+        };
+        for round in 0..5 {
+            try_join_all((0..8).map(|writer| client.write(all(format!("{round} {writer}")))))
+                .await?;
+            let values = try_join_all(keys.iter().map(|key| client.get(key.clone()))).await?;
+            assert!(
+                values.iter().all(|it| it.is_some() && *it == values[0]),
+                "{values:?}"
+            );
+        }
+
+        let long = Bytes::from(vec![7; 8 << 20]);
+        let batch = WriteBatch::new().delete(key(0)).put_with_ttl(
+            key(199),
+            long.clone(),
+            Duration::from_secs(1_000),
+        );
+        client.write(batch).await?;
+        assert_eq!(client.get(key(0)).await?, None);
+        assert!(client.get(key(199)).await? == Some(long));
+        let many = (0..2_000).fold(WriteBatch::new(), |it, number| it.put(key(number), "x"));
+        let refused = client.write(many).await.expect_err("too many");
+        assert!(
+            refused.to_string().contains("1024 are allowed"),
+            "{refused}"
+        );
+        assert_eq!(client.get(key(0)).await?, None);
+
+        let leaders = LeaderCalls::new(
+            &cluster.placements(),
+            &tinykv_client::Credentials::default(),
+        );
+        for (first, decision) in [(1, Decision::Ask), (2, Decision::Commit)] {
+            let keys = [key(first), key(first + 100)].map(Bytes::from);
+            let status = die_after(&leaders, &keys, decision).await;
+            let died = Instant::now();
+            for key in keys.into_iter().rev() {
+                let wanted =
+                    (status == Answer::Status(Status::Committed)).then(|| Bytes::from("new"));
+                assert_eq!(client.get(key).await?, wanted);
+            }
+            println!("{status:?}: readers waited {:?}", died.elapsed());
+        }
+        Ok(())
+    });
+}
+
+/// Coordinates a write of two regions up to its decision.
+async fn die_after(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Decision) -> Answer {
+    let call = async |command: Locking| {
+        let key = command.keys()[0].clone();
+        let request = RawLockingRequest {
+            context: None,
+            command: Operation::Locking(command).encode(),
+        };
+        let response = leaders.call_raw(key, request, PATIENCE).await;
+        Answer::decode(&response.expect("a leader answers").answer).expect("an answer")
+    };
+    let claims = keys.clone().map(|key| Claim {
+        key,
+        needs_payload: false,
+    });
+    let mut known = None;
+    for (at, key) in keys.iter().cloned().enumerate() {
+        let claims = claims[at..].to_vec();
+        let lock = match known {
+            None => Locking::Begin { nonce: 1, claims },
+            Some(owner) => Locking::Lock { owner, claims },
+        };
+        let Answer::Locked { owner, found, .. } = call(lock).await else {
+            panic!("{key:?} is not locked")
+        };
+        let (serial, intent) = (found[0].0, Intent::Put(StoredValue::encode_plain(b"new")));
+        call(Locking::Prepare(vec![Preparation {
+            key,
+            serial,
+            intent,
+        }]))
+        .await;
+        known = Some(owner);
+    }
+    call(Locking::Decide(known.expect("it has begun"), decision)).await
+}
