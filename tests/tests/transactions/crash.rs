@@ -1,5 +1,7 @@
 //! Clients that die in the middle of a commit block nobody for longer than their locks live.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use tinykv_client::placement::Link;
@@ -8,7 +10,7 @@ use tinykv_keys::memcomparable;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_proto::{kvrpcpb, pdpb};
 use tinykv_tests::cluster::Cluster;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use super::with_cluster;
@@ -70,8 +72,13 @@ fn a_commit_that_is_given_up_leaves_no_locks() {
             for key in [PRIMARY, SECONDARY] {
                 transaction.put(key, round.to_string());
             }
-            let patience = Duration::from_micros(round * 250);
-            given_up += u32::from(timeout(patience, transaction.commit()).await.is_err());
+            // Counted in polls: no commit ends in its first one, however fast the machine is.
+            let (mut commit, mut polls) = (Box::pin(transaction.commit()), 0..round % 6);
+            let is_given_up = poll_fn(move |context| match commit.as_mut().poll(context) {
+                Poll::Pending if polls.next().is_some() => Poll::Pending,
+                polled => Poll::Ready(polled.is_pending()),
+            });
+            given_up += u32::from(is_given_up.await);
             client.settle().await;
             assert_eq!(client.locks(Duration::ZERO, 10).await?, [], "round {round}");
             let snapshot = client.snapshot().await?;
