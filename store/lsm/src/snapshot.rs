@@ -60,7 +60,7 @@ impl SuperVersion {
 /// be kept for hours.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    state: Arc<SuperVersion>,
+    pub(crate) state: Arc<SuperVersion>,
     sequence: u64,
 }
 

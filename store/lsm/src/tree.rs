@@ -289,6 +289,14 @@ impl Lsm {
         self.inner.note(checkpoint::run(&self.inner, dir))
     }
 
+    /// The same for the keys of one of this tree's snapshots. The copy has no applied indexes.
+    ///
+    /// # Errors
+    /// As [`Lsm::checkpoint`].
+    pub fn checkpoint_at(&self, snapshot: &Snapshot, dir: &Path) -> Result<(), LsmError> {
+        checkpoint::of_snapshot(&self.inner, snapshot, dir)
+    }
+
     /// About how many bytes of tables hold `start..end` (an empty `end`: to the last key). What is
     /// in memory does not count. May read index blocks; what cannot be read counts whole.
     pub fn approximate_size(&self, start: &[u8], end: &[u8]) -> u64 {

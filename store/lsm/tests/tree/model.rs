@@ -73,7 +73,21 @@ fn run(history: &[Step], seed: u64, name: &str, options: &LsmOptions) -> Map {
             assert_eq!(driver.lsm.flushed(), applied, "{what}");
         }
     }
-    for (snapshot, map) in snapshots {
+    for (number, (snapshot, map)) in snapshots.into_iter().enumerate() {
+        let dir = Path::new("/").join(format!("snapshot-{number}"));
+        driver
+            .lsm
+            .checkpoint_at(&snapshot, &dir)
+            .expect("checkpoint");
+        let copy =
+            Lsm::open(driver.env.clone(), &dir, driver.lsm.options().clone()).expect("open copy");
+        check(
+            &copy.snapshot(),
+            &map,
+            random,
+            KEYS,
+            &format!("{what}, copy of a snapshot"),
+        );
         check(
             &snapshot,
             &map,
