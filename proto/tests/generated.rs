@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to the crate.
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -14,6 +14,7 @@ const FILES: [&str; 13] = [
     "keyspacepb.proto",
     "kvrpcpb.proto",
     "tikvpb.proto",
+    "tinykv/backup.proto",
     "tinykv/check.proto",
     "tinykv/peer.proto",
     "tinykv/placement.proto",

@@ -32,7 +32,7 @@ pub trait Ask: Message + 'static {
 }
 
 /// A refusal in a response that has a text for it.
-fn told(error: &str) -> Option<String> {
+pub(super) fn told(error: &str) -> Option<String> {
     (!error.is_empty()).then(|| error.to_owned())
 }
 

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use tinykv_keys::memcomparable;
-use tinykv_proto::{errorpb, kvrpcpb, metapb};
+use tinykv_proto::{backup, errorpb, kvrpcpb, metapb};
 
 use super::Ask;
 use crate::retry::Access;
@@ -58,6 +58,30 @@ ask!(
     ResolveLockRequest => ResolveLockResponse,
     DeleteRangeRequest => DeleteRangeResponse,
 );
+
+/// The calls for backups may be repeated, too, and tell bounds in the same way.
+macro_rules! ask_for_backup {
+    ($($request:ident => $response:ident),*) => {$(
+        impl Ask for backup::$request {
+            type Response = backup::$response;
+            const ACCESS: Access = Access::Read;
+
+            fn set_context(&mut self, context: kvrpcpb::Context) {
+                self.context = Some(context);
+            }
+
+            fn region_error(response: &mut Self::Response) -> Option<errorpb::Error> {
+                response.region_error.take().map(decode_error)
+            }
+
+            fn refusal(response: &Self::Response) -> Option<String> {
+                super::ask::told(&response.error)
+            }
+        }
+    )*};
+}
+
+ask_for_backup!(ExportRegionRequest => ExportRegionResponse, RestoreFileRequest => RestoreFileResponse);
 
 /// A region as it came, with plain bounds.
 pub fn decode_bounds(region: metapb::Region) -> metapb::Region {

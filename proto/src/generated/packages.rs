@@ -24,6 +24,9 @@ pub mod tikvpb {
     include!("tikvpb.rs");
 }
 pub mod tinykv {
+    pub mod backup {
+        include!("tinykv.backup.rs");
+    }
     pub mod check {
         include!("tinykv.check.rs");
     }
