@@ -25,14 +25,15 @@ EDGES = {
     "tinykv-replica": {"raft", "wal", "lsm", "keys"},
     "tinykv-node": {"replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
     "tinykv-client": {"proto", "keys", "tls"},
+    "tinykv-backup": {"client", "proto", "keys", "tls"},
     "tinykv-transaction": {"keys"},
     "tinykv-command": {"keys", "transaction"},
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
 EDGES["tinykv-redis"] = {"client", "command", "keys", "node", "env", "tls", "access"}
-EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction"}
+EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction", "backup"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
-EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access"}
+EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup"}
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()

@@ -1,0 +1,158 @@
+//! Buckets of S3, Google and Azure, with credentials from the environment or a file.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+
+use crate::Error;
+
+/// Names a file of lines `NAME=VALUE`. It is read at each use, so keys can be rotated.
+const FILE: &str = "TINYKV_BACKUP_CREDENTIALS";
+
+/// Lets a process without keys use the role of its machine or container.
+const MACHINE_ROLE: &str = "TINYKV_BACKUP_MACHINE_ROLE";
+
+pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Error> {
+    #[expect(
+        deprecated,
+        reason = "it lacks post-quantum key exchange, but AWS-LC would add minutes to a first build"
+    )]
+    let _installed_before =
+        tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let variables = Variables::read()?;
+    // Plain HTTP is used only for an endpoint that is given with `http://`.
+    let client = ClientOptions::new()
+        .with_allow_http(true)
+        .with_timeout(Duration::from_secs(120));
+    let retry = RetryConfig {
+        max_retries: 6,
+        retry_timeout: Duration::from_secs(20),
+        ..RetryConfig::default()
+    };
+    let url = format!("{scheme}://{bucket}");
+    // The builders have no type in common, but methods.
+    macro_rules! build {
+        ($builder:ident, $prefix:literal, $keys:expr) => {{
+            variables.require(&url, &$keys)?;
+            let builder = $builder::new()
+                .with_url(&url)
+                .with_client_options(client)
+                .with_retry(retry);
+            let builder = variables
+                .of($prefix)
+                .fold(builder, |it, (key, value)| it.with_config(key, value));
+            Arc::new(
+                builder
+                    .build()
+                    .map_err(|error| Error::Refused(format!("{url}: {error}")))?,
+            )
+        }};
+    }
+    Ok(match scheme {
+        "s3" => build!(
+            AmazonS3Builder,
+            "AWS_",
+            ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE"]
+        ),
+        "gs" => build!(
+            GoogleCloudStorageBuilder,
+            "GOOGLE_",
+            ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT"]
+        ),
+        _ => build!(
+            MicrosoftAzureBuilder,
+            "AZURE_",
+            [
+                "AZURE_STORAGE_ACCOUNT_KEY",
+                "AZURE_STORAGE_SAS_KEY",
+                "AZURE_CLIENT_SECRET"
+            ]
+        ),
+    })
+}
+
+/// The environment, and the file over it.
+struct Variables(BTreeMap<String, String>);
+
+impl Variables {
+    fn read() -> Result<Variables, Error> {
+        let texts = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let mut all: BTreeMap<String, String> = texts.collect();
+        if let Some(path) = all.get(FILE).cloned() {
+            let refuse =
+                |problem: String| Error::Refused(format!("{path}, named by {FILE}: {problem}"));
+            let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
+            let lines = text
+                .trim_start_matches('\u{feff}')
+                .lines()
+                .map(str::trim)
+                .zip(1..);
+            for (line, number) in
+                lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+            {
+                let setting = line.trim_start_matches("export ").split_once('=');
+                let (name, value) =
+                    setting.ok_or_else(|| refuse(format!("line {number} is not NAME=VALUE")))?;
+                all.insert(
+                    name.trim().to_uppercase(),
+                    value.trim().trim_matches(['"', '\'']).to_owned(),
+                );
+            }
+        }
+        all.retain(|_, value| !value.is_empty());
+        let is_url = |url: &str| {
+            url.parse::<tonic::transport::Uri>()
+                .is_ok_and(|it| it.scheme().is_some())
+        };
+        let is_ours = |name: &str| {
+            ["AWS_", "AZURE_", "GOOGLE_"]
+                .iter()
+                .any(|it| name.starts_with(it))
+        };
+        // The library panics over these when it signs a request.
+        for (name, value) in all.iter_mut().filter(|(name, _)| is_ours(name)) {
+            *value = value.trim().to_owned();
+            if name.contains("_ENDPOINT")
+                && !name.contains("_ENDPOINTS")
+                && !name.contains("_USE_")
+                && !is_url(value)
+            {
+                return Err(Error::Refused(format!(
+                    "{name} is no URL: write it as https://HOST:PORT"
+                )));
+            }
+            if name.ends_with("_REGION") && !is_url(&format!("https://{value}")) {
+                return Err(Error::Refused(format!(
+                    "{name} is no region: write it like eu-west-1"
+                )));
+            }
+        }
+        Ok(Variables(all))
+    }
+
+    fn require(&self, url: &str, keys: &[&str]) -> Result<(), Error> {
+        let has_role = self.0.get(MACHINE_ROLE).is_some_and(|it| it == "true");
+        if has_role || keys.iter().any(|key| self.0.contains_key(*key)) {
+            return Ok(());
+        }
+        Err(Error::Refused(format!(
+            "no credentials for {url}: set {} or {MACHINE_ROLE}=true, in the environment or in the file that {FILE} names",
+            keys.join(", ")
+        )))
+    }
+
+    fn of<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &String)> {
+        let own = self
+            .0
+            .iter()
+            .filter(move |(name, _)| name.starts_with(prefix));
+        own.filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)))
+    }
+}

@@ -1,0 +1,240 @@
+//! Regions and stores as a coordinator sees them. Its calls take minutes, so they do not share the client's routes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tinykv_client::placement::Link;
+use tinykv_client::retry::Failure;
+use tinykv_client::wire::{Ask, verdict};
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::backup_client::BackupClient;
+use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
+use tinykv_proto::placement::OverviewRequest;
+use tinykv_proto::{kvrpcpb, metapb};
+use tinykv_tls::Channel;
+use tokio::time::{Instant, sleep};
+use tonic::transport::Endpoint;
+use tonic::{Code, Request, Response, Status};
+
+use crate::error::{Error, cause};
+
+/// How long one region or file may take. A dead store is noticed sooner, by its connection.
+const CALL_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// How long attempts may fail in a row.
+const STALL_TIME_MAX: Duration = Duration::from_secs(60);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// See the module.
+#[derive(Debug)]
+pub struct Cluster {
+    pub(crate) link: Link,
+    stores: Mutex<BTreeMap<u64, (String, BackupClient<Channel>)>>,
+    regions: Mutex<Arc<[Region]>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Region {
+    pub(crate) meta: metapb::Region,
+    /// All zeros without a leader.
+    pub(crate) leader: metapb::Peer,
+    /// Estimated bytes; at least 1.
+    pub(crate) size: u64,
+}
+
+impl Region {
+    pub(crate) fn bounds(&self) -> Bounds<'_> {
+        Bounds::new(&self.meta.start_key, &self.meta.end_key)
+    }
+
+    pub(crate) fn context(&self) -> Option<kvrpcpb::Context> {
+        Some(kvrpcpb::Context {
+            region_id: self.meta.id,
+            region_epoch: self.meta.region_epoch,
+            peer: Some(self.leader),
+            ..kvrpcpb::Context::default()
+        })
+    }
+
+    /// The answer of the leader, or why it did not serve the call.
+    pub(crate) fn verdict<A: Ask>(
+        &self,
+        answer: Result<Response<A::Response>, Status>,
+    ) -> Result<A::Response, Error> {
+        let store = self.leader.store_id;
+        verdict::<A>(answer_of(store, answer)?).map_err(|failure| match failure {
+            Failure::Refused { message } => Error::Refused(format!("store {store}: {message}")),
+            failure => Error::Unavailable(format!(
+                "region {} on store {store}: {failure}",
+                self.meta.id
+            )),
+        })
+    }
+}
+
+impl Cluster {
+    /// The cluster behind a link to placement.
+    pub fn new(link: Link) -> Cluster {
+        Cluster {
+            link,
+            stores: Mutex::default(),
+            regions: Mutex::default(),
+        }
+    }
+
+    /// The link to placement.
+    pub fn link(&self) -> &Link {
+        &self.link
+    }
+
+    /// Has the store that leads the first region begin a backup. Returns that store.
+    pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
+        self.refresh().await?;
+        let mut patience = Patience::default();
+        loop {
+            let attempt = async {
+                let store = self
+                    .refresh()
+                    .await?
+                    .first()
+                    .map_or(0, |it| it.leader.store_id);
+                Ok((
+                    store,
+                    answer_of(store, self.store(store)?.start(request.clone()).await)?,
+                ))
+            };
+            match attempt.await {
+                Err(error) => patience.wait(error).await?,
+                started => return started,
+            }
+        }
+    }
+
+    /// The progress of the last backup that a store began.
+    pub async fn progress(&self, store: u64) -> Result<Progress, Error> {
+        answer_of(store, self.store(store)?.watch(WatchRequest {}).await)
+    }
+
+    /// The regions of the last refresh, in key order.
+    pub(crate) fn regions(&self) -> Arc<[Region]> {
+        self.regions.lock().clone()
+    }
+
+    pub(crate) fn store_count(&self) -> usize {
+        self.stores.lock().len()
+    }
+
+    /// Asks placement for all regions and stores.
+    pub(crate) async fn refresh(&self) -> Result<Arc<[Region]>, Error> {
+        let (mut regions, mut start_key) = (Vec::<Region>::new(), Bytes::new());
+        loop {
+            let request = OverviewRequest {
+                with_regions: true,
+                start_key: start_key.clone(),
+                ..OverviewRequest::default()
+            };
+            let page = self.link.call_until_answered(request).await?;
+            page.stores
+                .into_iter()
+                .filter_map(|it| it.store)
+                .for_each(|store| self.learn(store));
+            let found = page.regions.into_iter().map(|it| Region {
+                meta: it.region.unwrap_or_default(),
+                leader: it.leader.unwrap_or_default(),
+                size: it.approximate_size.max(1),
+            });
+            // A region that merged between two pages would overlap.
+            regions.extend(found.filter(|it| it.meta.start_key >= start_key));
+            match regions.last() {
+                Some(last) if last.meta.end_key > start_key => {
+                    start_key = last.meta.end_key.clone()
+                }
+                _ => break,
+            }
+        }
+        *self.regions.lock() = regions.into();
+        Ok(self.regions())
+    }
+
+    pub(crate) fn store(&self, id: u64) -> Result<BackupClient<Channel>, Error> {
+        let client = self
+            .stores
+            .lock()
+            .get(&id)
+            .map(|(_, client)| client.clone());
+        client.ok_or_else(no_leader)
+    }
+
+    fn learn(&self, store: metapb::Store) {
+        let mut stores = self.stores.lock();
+        if stores
+            .get(&store.id)
+            .is_none_or(|(address, _)| *address != store.address)
+            && let Ok(endpoint) = Endpoint::from_shared(format!("http://{}", store.address))
+        {
+            let endpoint = endpoint
+                .connect_timeout(Duration::from_secs(3))
+                .http2_keep_alive_interval(Duration::from_secs(5))
+                .keep_alive_timeout(Duration::from_secs(10));
+            let client = BackupClient::new(self.link.credentials().connect_lazy(&endpoint));
+            stores.insert(
+                store.id,
+                (store.address, client.max_decoding_message_size(64 << 20)),
+            );
+        }
+    }
+}
+
+/// Paces attempts that fail in a row, and ends them.
+#[derive(Debug, Default)]
+pub(crate) struct Patience {
+    since: Option<Instant>,
+}
+
+impl Patience {
+    pub(crate) async fn wait(&mut self, error: Error) -> Result<(), Error> {
+        let Error::Unavailable(reason) = error else {
+            return Err(error);
+        };
+        if self.since.get_or_insert_with(Instant::now).elapsed() > STALL_TIME_MAX {
+            let seconds = STALL_TIME_MAX.as_secs();
+            return Err(Error::Unavailable(format!(
+                "no progress for {seconds} s ({reason}): see `tinykv-ctl status`"
+            )));
+        }
+        sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
+}
+
+pub(crate) fn no_leader() -> Error {
+    Error::Unavailable("a region has no leader".to_owned())
+}
+
+/// A request that may take long.
+pub(crate) fn lengthy<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(CALL_TIME_MAX);
+    request
+}
+
+pub(crate) fn answer_of<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
+    answer.map(Response::into_inner).map_err(|status| {
+        let reason =
+            std::error::Error::source(&status).map_or_else(|| status.message().to_owned(), cause);
+        match status.code() {
+            Code::Unimplemented => {
+                Error::Refused(format!("store {store} is too old for this: upgrade it"))
+            }
+            Code::FailedPrecondition
+            | Code::PermissionDenied
+            | Code::Unauthenticated
+            | Code::DataLoss => Error::Refused(format!("store {store}: {reason}")),
+            _ => Error::Unavailable(format!("store {store}: {reason}")),
+        }
+    })
+}

@@ -1,0 +1,101 @@
+//! Files of ascending pairs. The same pairs give the same bytes, and so the same name.
+
+use bytes::Bytes;
+use prost::Message;
+use ring::digest::{SHA256, digest};
+use tinykv_proto::backup::{Block, Blocks, Family, File, Pair};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// A block ends before it passes this size, unless it has one pair.
+const BLOCK_BYTES: usize = 1 << 20;
+
+/// Above the largest key with the largest value.
+const BLOCK_BYTES_MAX: usize = 9 << 20;
+
+/// A file is full at this size, or at eight times as many bytes before compression.
+const FILE_BYTES: usize = 32 << 20;
+
+/// Collects pairs in memory.
+#[derive(Debug, Default)]
+pub struct Writer {
+    file: File,
+    contents: Vec<u8>,
+    /// An encoded [`Block`].
+    block: Vec<u8>,
+}
+
+impl Writer {
+    /// Adds a pair.
+    ///
+    /// # Panics
+    /// If its key is not above the last one.
+    pub fn add(&mut self, pair: Pair) {
+        assert!(self.file.last_key < pair.key, "keys ascend");
+        if self.block.len() + pair.encoded_len() > BLOCK_BYTES {
+            self.end_block();
+        }
+        prost::encoding::message::encode(1, &pair, &mut self.block);
+        let file = &mut self.file;
+        if file.keys == 0 {
+            file.first_key = pair.key.clone();
+        }
+        file.keys += 1;
+        file.bytes += (pair.key.len() + pair.value.len()) as u64;
+        file.checksum = file.checksum.wrapping_add(checksum(&pair.key, &pair.value));
+        file.last_key = pair.key;
+    }
+
+    /// Whether the next pair belongs in another file.
+    pub fn is_full(&self) -> bool {
+        self.contents.len() >= FILE_BYTES || self.file.bytes >= 8 * FILE_BYTES as u64
+    }
+
+    /// The description and the contents; `None` without pairs.
+    pub fn finish(mut self, family: Family) -> Option<(File, Bytes)> {
+        self.end_block();
+        let file = File {
+            sha256: sha256(&self.contents),
+            size: self.contents.len() as u64,
+            family: family.into(),
+            ..self.file
+        };
+        (file.keys > 0).then(|| (file, self.contents.into()))
+    }
+
+    fn end_block(&mut self) {
+        if !self.block.is_empty() {
+            let packed = zstd::bulk::compress(&self.block, 1).expect("any bytes can be compressed");
+            prost::encoding::bytes::encode(1, &packed, &mut self.contents);
+            self.block.clear();
+        }
+    }
+}
+
+/// The compressed blocks of a file; `None` if it is damaged.
+pub fn blocks(file: &File, contents: Bytes) -> Option<Vec<Bytes>> {
+    let is_whole = sha256(&contents) == file.sha256;
+    Some(is_whole.then(|| Blocks::decode(contents))?.ok()?.blocks)
+}
+
+/// The pairs of a block; `None` if it is damaged.
+pub fn pairs(block: &[u8]) -> Option<Vec<Pair>> {
+    let size = usize::try_from(zstd::zstd_safe::get_frame_content_size(block).ok()??).ok()?;
+    let block = zstd::bulk::decompress(block, size.min(BLOCK_BYTES_MAX)).ok()?;
+    let pairs = Block::decode(Bytes::from(block)).ok()?.pairs;
+    pairs
+        .is_sorted_by(|one, next| one.key < next.key)
+        .then_some(pairs)
+}
+
+/// The hash of one pair.
+pub fn checksum(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(key))
+}
+
+pub(crate) fn sha256(bytes: &[u8]) -> String {
+    digest(&SHA256, bytes)
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}

@@ -1,0 +1,301 @@
+//! One backup. In each round leaders export the ranges that are still missing, one at a time on each store.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tinykv_client::Timestamp;
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
+use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
+
+use crate::cluster::{Cluster, Patience, Region, lengthy, no_leader};
+use crate::lock::Holder;
+use crate::{Error, Moment, Place, manifest};
+
+const UNFINISHED: &str = "unfinished";
+
+/// How often the parts so far are saved, and the hold and the snapshots renewed.
+const SAVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Seconds for which a dead coordinator holds garbage collection back.
+const HOLD_S: i64 = 300;
+
+/// A range of a region.
+type Task = (Region, ExportRegionRequest);
+
+/// Parts of earlier backups whose files are there, by their bounds.
+type Reusable = BTreeMap<(Bytes, Bytes), Part>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Job {
+    cluster: Arc<Cluster>,
+    place: Place,
+    timestamp: u64,
+    manifest: Mutex<Manifest>,
+    progress: Mutex<Progress>,
+}
+
+impl Job {
+    /// Claims the place and draws the timestamp.
+    pub async fn new(cluster: Arc<Cluster>, request: &StartRequest) -> Result<Job, Error> {
+        let place = Place::open(&request.url)?;
+        let drawn = cluster
+            .link
+            .call_until_answered(TsoRequest {
+                count: 1,
+                ..TsoRequest::default()
+            })
+            .await?;
+        let drawn = drawn.timestamp.unwrap_or_default();
+        let (timestamp, cluster_id) = (
+            ((drawn.physical << 18) + drawn.logical).cast_unsigned(),
+            cluster.link.cluster_id(),
+        );
+        place.claim(cluster_id).await?;
+        let manifest = Manifest {
+            cluster_id,
+            timestamp,
+            is_one_moment: request.is_one_moment,
+            ..Manifest::default()
+        };
+        let progress = Progress {
+            id: manifest::id(timestamp),
+            url: place.url().to_owned(),
+            ..Progress::default()
+        };
+        Ok(Job {
+            cluster,
+            place,
+            timestamp,
+            manifest: manifest.into(),
+            progress: progress.into(),
+        })
+    }
+
+    /// How far it is.
+    pub fn progress(&self) -> Progress {
+        self.progress.lock().clone()
+    }
+
+    /// Its time in milliseconds since 1970.
+    pub fn time_ms(&self) -> u64 {
+        Timestamp(self.timestamp).unix_ms()
+    }
+
+    /// Makes the backup. After an error there is none, and the next one keeps what this one wrote.
+    pub async fn run(&self) -> Result<(), Error> {
+        self.hold(HOLD_S).await;
+        let outcome = self
+            .place
+            .locked(Holder::Backup, Box::pin(self.write()))
+            .await;
+        self.hold(0).await;
+        outcome
+    }
+
+    async fn write(&self) -> Result<(), Error> {
+        let reusable = self.reusable().await?;
+        let is_one_moment = self.manifest.lock().is_one_moment;
+        let moment = match is_one_moment {
+            true => Moment::capture(&self.cluster, self.timestamp).await?,
+            false => Moment::default(),
+        };
+        self.progress.lock().pause_us = moment.pause_us;
+        let exported = tokio::select! {
+            exported = self.export_all(&moment, &reusable) => exported,
+            never = self.keep_alive(&moment) => match never {},
+        };
+        moment.release(&self.cluster).await;
+        if exported.is_err() {
+            self.save().await;
+            return exported;
+        }
+        let mut whole = self.manifest.lock().clone();
+        whole
+            .parts
+            .sort_by(|one, other| one.start_key.cmp(&other.start_key));
+        let files: Vec<_> = manifest::files(&whole).collect();
+        self.place.check_files(&files).await?;
+        self.place
+            .put(
+                &format!("backups/{}", manifest::id(self.timestamp)),
+                manifest::encode(&whole),
+            )
+            .await?;
+        let _is_outdated_anyway = self.place.delete(UNFINISHED).await;
+        Ok(())
+    }
+
+    async fn reusable(&self) -> Result<Reusable, Error> {
+        // Without these the regions are only read again.
+        let earlier = [
+            self.place.manifest(None).await.ok(),
+            self.place.read_manifest(UNFINISHED).await.ok().flatten(),
+        ];
+        let (found, cluster_id) = (
+            self.place.list("data").await?,
+            self.cluster.link.cluster_id(),
+        );
+        let parts = earlier
+            .into_iter()
+            .flatten()
+            .filter(|it| it.cluster_id == cluster_id && it.timestamp <= self.timestamp)
+            .flat_map(|it| it.parts)
+            .filter(|part| {
+                part.files.iter().all(|file| {
+                    found
+                        .get(&file.sha256)
+                        .is_some_and(|it| it.size == file.size)
+                })
+            });
+        Ok(parts
+            .map(|part| ((part.start_key.clone(), part.end_key.clone()), part))
+            .collect())
+    }
+
+    async fn export_all(&self, moment: &Moment, reusable: &Reusable) -> Result<(), Error> {
+        let mut patience = Patience::default();
+        loop {
+            let done = self.progress().regions_done;
+            let Err(error) = self.round(moment, reusable).await else {
+                return Ok(());
+            };
+            if self.progress().regions_done > done {
+                patience = Patience::default();
+            } else {
+                self.progress.lock().waits_for = error.to_string();
+            }
+            patience.wait(error).await?;
+        }
+    }
+
+    /// Succeeds if nothing is missing afterwards.
+    async fn round(&self, moment: &Moment, reusable: &Reusable) -> Result<(), Error> {
+        let tasks = match moment.id {
+            0 => self.tasks(&self.cluster.refresh().await?, moment),
+            _ => self.tasks(&moment.regions, moment),
+        };
+        let work = |tasks: Vec<Task>| async move {
+            for (region, request) in tasks {
+                match self.export(&region, request, reusable).await {
+                    // The rest of this store's list may be outdated, too.
+                    Err(error @ Error::Unavailable(_)) => return Ok(Some(error)),
+                    exported => exported?,
+                }
+            }
+            Ok::<_, Error>(None)
+        };
+        let errors = try_join_all(tasks.into_values().map(work)).await?;
+        match gaps(&self.manifest.lock()).is_empty() {
+            true => Ok(()),
+            false => Err(errors
+                .into_iter()
+                .flatten()
+                .next()
+                .unwrap_or_else(no_leader)),
+        }
+    }
+
+    /// The missing ranges, by store.
+    fn tasks(&self, regions: &[Region], moment: &Moment) -> BTreeMap<u64, Vec<Task>> {
+        let (manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
+        (progress.regions, progress.bytes) = (progress.regions_done, progress.bytes_done);
+        let (gaps, mut tasks) = (gaps(&manifest), BTreeMap::<_, Vec<_>>::new());
+        for region in regions {
+            for gap in gaps.iter().filter(|gap| gap.overlaps(&region.bounds())) {
+                let range = gap.intersection(&region.bounds());
+                let request = ExportRegionRequest {
+                    context: region.context(),
+                    url: progress.url.clone(),
+                    timestamp: self.timestamp,
+                    start_key: Bytes::copy_from_slice(range.start),
+                    end_key: Bytes::copy_from_slice(range.end),
+                    previous: None,
+                    moment: moment.id,
+                    committed: moment.committed.clone(),
+                };
+                progress.regions += 1;
+                progress.bytes += region.size;
+                tasks
+                    .entry(region.leader.store_id)
+                    .or_default()
+                    .push((region.clone(), request));
+            }
+        }
+        tasks
+    }
+
+    async fn export(
+        &self,
+        region: &Region,
+        mut request: ExportRegionRequest,
+        reusable: &Reusable,
+    ) -> Result<(), Error> {
+        let previous = reusable.get(&(request.start_key.clone(), request.end_key.clone()));
+        request.previous = previous.and_then(|part| part.stamp);
+        let answer = self
+            .cluster
+            .store(region.leader.store_id)?
+            .export_region(lengthy(request))
+            .await;
+        let answer = region.verdict::<ExportRegionRequest>(answer)?;
+        let (mut manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
+        progress.regions_unchanged += u64::from(answer.part.is_none());
+        let part = answer
+            .part
+            .or_else(|| previous.cloned())
+            .ok_or_else(no_leader)?;
+        progress.regions_done += 1;
+        progress.bytes_done += region.size;
+        progress.keys += part.files.iter().map(|file| file.keys).sum::<u64>();
+        progress.written_bytes += answer.written_bytes;
+        progress.waits_for.clear();
+        manifest.written_bytes += answer.written_bytes;
+        manifest.parts.push(part);
+        Ok(())
+    }
+
+    async fn keep_alive(&self, moment: &Moment) -> Infallible {
+        loop {
+            tokio::time::sleep(SAVE_INTERVAL).await;
+            let _the_export_tells = moment.step(&self.cluster, Step::Keep).await;
+            tokio::join!(self.hold(HOLD_S), self.save());
+        }
+    }
+
+    async fn save(&self) {
+        let so_far = manifest::encode(&self.manifest.lock());
+        if let Err(error) = self.place.put(UNFINISHED, so_far).await {
+            tracing::warn!("the progress of the backup is not saved: {error}");
+        }
+    }
+
+    /// A lost hold costs no correctness: a store refuses a timestamp below its safe point.
+    async fn hold(&self, ttl: i64) {
+        let service_id = format!("backup-{}", manifest::id(self.timestamp)).into();
+        let request = UpdateServiceGcSafePointRequest {
+            header: None,
+            service_id,
+            ttl,
+            safe_point: self.timestamp,
+        };
+        if let Err(error) = self.cluster.link.call(request).await {
+            tracing::warn!("the backup's hold on garbage collection is not updated: {error}");
+        }
+    }
+}
+
+fn gaps(manifest: &Manifest) -> Vec<Bounds<'_>> {
+    manifest::gaps(
+        manifest
+            .parts
+            .iter()
+            .map(|part| Bounds::new(&part.start_key, &part.end_key)),
+    )
+}

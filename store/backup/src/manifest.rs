@@ -1,0 +1,87 @@
+//! The list of a backup's files.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use prost::Message;
+use tinykv_client::Timestamp;
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::{File, Manifest};
+
+use crate::Error;
+use crate::file::sha256;
+
+const FORMAT: u32 = 1;
+
+/// The name of the backup at a timestamp, such as `20261225T083420.123Z`. Names sort by time.
+pub fn id(timestamp: u64) -> String {
+    time(timestamp).replace(['-', ':'], "")
+}
+
+/// The time of a timestamp, by RFC 3339.
+pub fn time(timestamp: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(Timestamp(timestamp).unix_ms());
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+/// All files of a backup.
+pub fn files(manifest: &Manifest) -> impl Iterator<Item = &File> {
+    manifest.parts.iter().flat_map(|part| &part.files)
+}
+
+pub(crate) fn encode(manifest: &Manifest) -> Bytes {
+    let body = manifest.encode_to_vec();
+    [
+        format!("tinykv backup {FORMAT} {}\n", sha256(&body)).into_bytes(),
+        body,
+    ]
+    .concat()
+    .into()
+}
+
+pub(crate) fn decode(stored: &Bytes, url: &str) -> Result<Manifest, Error> {
+    let damaged = || {
+        Error::Refused(format!(
+            "{url} is damaged: use another backup, and remove this one with `backup delete`"
+        ))
+    };
+    let end = stored
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .ok_or_else(damaged)?;
+    let (line, body) = (
+        String::from_utf8_lossy(&stored[..end]),
+        stored.slice(end + 1..),
+    );
+    let mut words = line
+        .strip_prefix("tinykv backup ")
+        .ok_or_else(damaged)?
+        .split(' ');
+    match words.next().and_then(|format| format.parse().ok()) {
+        Some(FORMAT) if words.next() == Some(&sha256(&body)) => {
+            Manifest::decode(body).map_err(|_| damaged())
+        }
+        Some(format) if format > FORMAT => Err(Error::Refused(format!(
+            "{url} has format {format}, and this release reads up to {FORMAT}: use a newer release"
+        ))),
+        _ => Err(damaged()),
+    }
+}
+
+/// The routing keys that none of some disjoint ranges holds.
+pub(crate) fn gaps<'a>(ranges: impl Iterator<Item = Bounds<'a>>) -> Vec<Bounds<'a>> {
+    let mut ranges: Vec<Bounds<'_>> = ranges.collect();
+    ranges.sort_by_key(|range| range.start);
+    let (mut gaps, mut from) = (Vec::new(), &[][..]);
+    for range in ranges {
+        if from < range.start {
+            gaps.push(Bounds::new(from, range.start));
+        }
+        if range.end.is_empty() {
+            return gaps;
+        }
+        from = range.end;
+    }
+    gaps.push(Bounds::new(from, &[]));
+    gaps
+}

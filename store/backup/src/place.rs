@@ -1,0 +1,297 @@
+//! A directory, or a prefix in a bucket, that holds the backups of one cluster.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt};
+use tinykv_proto::backup::{File, Manifest};
+
+use crate::error::{Error, cause};
+use crate::manifest;
+
+const MARKER: &str = "TINYKV";
+
+/// The largest file that is read: the manifest of about a million regions.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// See the module. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Place {
+    url: String,
+    store: Arc<dyn ObjectStore>,
+    /// The path, if it is no bucket.
+    pub(crate) dir: Option<PathBuf>,
+}
+
+impl Place {
+    /// The URL for what a user typed; a relative path starts at the current directory.
+    pub fn url_of(text: &str) -> Result<String, Error> {
+        let refuse = |problem: &str| Err(Error::Refused(problem.to_owned()));
+        let (scheme, rest) = text.split_once("://").unwrap_or(("file", text));
+        let is_name = |name: &str| {
+            !name.is_empty()
+                && name
+                    .bytes()
+                    .all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
+        };
+        match scheme {
+            "file" | "local" => {
+                let Ok(path) = std::path::absolute(rest) else {
+                    return refuse("give a directory or a URL");
+                };
+                let mut plain = PathBuf::new();
+                for part in path.components() {
+                    match part {
+                        std::path::Component::ParentDir => drop(plain.pop()),
+                        part => plain.push(part),
+                    }
+                }
+                Ok(format!("file://{}", plain.display()))
+            }
+            _ if rest.contains(['?', '@']) => refuse(
+                "a URL takes no credentials or parameters: set them in the environment, as docs/backup.md says",
+            ),
+            "s3" | "gs" | "az" if rest.split('/').next().is_some_and(is_name) => {
+                Ok(text.trim_end_matches('/').to_owned())
+            }
+            _ => refuse(
+                "give a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH",
+            ),
+        }
+    }
+
+    /// Reads the credentials for a URL; the place itself is not touched.
+    pub fn open(url: &str) -> Result<Place, Error> {
+        let url = Place::url_of(url)?;
+        let (scheme, rest) = url.split_once("://").expect("a URL has a scheme");
+        let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let store: Arc<dyn ObjectStore> = match (scheme, bucket) {
+            ("file", _) => Arc::new(LocalFileSystem::new().with_fsync(true)),
+            #[cfg(feature = "cloud")]
+            _ => crate::cloud::open(scheme, bucket)?,
+            #[cfg(not(feature = "cloud"))]
+            _ => {
+                return Err(Error::Refused(format!(
+                    "{url} needs a store that is built with the feature `cloud`"
+                )));
+            }
+        };
+        let path = Path::parse(path).map_err(|error| Error::Refused(format!("{url}: {error}")))?;
+        Ok(Place {
+            store: Arc::new(PrefixStore::new(store, path)),
+            dir: (scheme == "file").then(|| rest.into()),
+            url,
+        })
+    }
+
+    /// A place for the simulator.
+    pub fn in_memory() -> Place {
+        Place {
+            url: "memory://".to_owned(),
+            store: Arc::new(InMemory::new()),
+            dir: None,
+        }
+    }
+
+    /// Its URL.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Marks an empty place as a cluster's own, and refuses one that holds anything else.
+    pub async fn claim(&self, cluster_id: u64) -> Result<(), Error> {
+        let own = format!("backups of cluster {cluster_id}\n");
+        let other = match self.get(MARKER).await? {
+            Some(marker) if marker == own => return Ok(()),
+            Some(_) => "backups of another cluster".to_owned(),
+            None => {
+                let found = self
+                    .store
+                    .list_with_delimiter(None)
+                    .await
+                    .map_err(|it| self.failed("list", "", &it))?;
+                let mut names = found
+                    .objects
+                    .into_iter()
+                    .map(|it| it.location)
+                    .chain(found.common_prefixes);
+                match names.find(|name| !["", "lost+found"].contains(&name.as_ref())) {
+                    Some(name) => format!("`{name}`, which is no backup"),
+                    None => return self.put(MARKER, own.into()).await,
+                }
+            }
+        };
+        Err(Error::Refused(format!(
+            "{} holds {other}: give a new or empty directory",
+            self.url
+        )))
+    }
+
+    /// Refuses a place that no cluster has claimed.
+    pub async fn check_claimed(&self) -> Result<(), Error> {
+        self.get(MARKER).await?.map(drop).ok_or_else(|| {
+            Error::Refused(format!(
+                "{}/{MARKER} is missing: give the URL of `backup create`; all stores and tinykv-ctl must see the same files there",
+                self.url
+            ))
+        })
+    }
+
+    /// The names of all backups, oldest first.
+    pub async fn ids(&self) -> Result<Vec<String>, Error> {
+        self.check_claimed().await?;
+        Ok(self.list("backups").await?.into_keys().collect())
+    }
+
+    /// The manifest of a backup, or of the newest one.
+    pub async fn manifest(&self, id: Option<&str>) -> Result<Manifest, Error> {
+        let id = match id {
+            Some(id) => Some(id.to_owned()),
+            None => self.ids().await?.pop(),
+        };
+        let id = id.ok_or_else(|| {
+            Error::Refused(format!(
+                "{} holds no whole backup: make one with `backup create`",
+                self.url
+            ))
+        })?;
+        self.read_manifest(&format!("backups/{id}"))
+            .await?
+            .ok_or_else(|| self.unknown(&id))
+    }
+
+    /// The names of the backups that were verified.
+    pub async fn verified(&self) -> Result<Vec<String>, Error> {
+        Ok(self.list("verified").await?.into_keys().collect())
+    }
+
+    /// Notes that a backup was verified.
+    pub async fn mark_verified(&self, id: &str) -> Result<(), Error> {
+        self.put(&format!("verified/{id}"), Bytes::new()).await
+    }
+
+    /// Stores a file unless it is there. Returns the bytes written.
+    pub async fn write_file(&self, file: &File, contents: Bytes) -> Result<u64, Error> {
+        let name = format!("data/{}", file.sha256);
+        match self.store.head(&name.as_str().into()).await {
+            Ok(found) if found.size == file.size => Ok(0),
+            _ => self.put(&name, contents).await.map(|()| file.size),
+        }
+    }
+
+    /// The contents of a file, unchecked.
+    pub async fn read_file(&self, file: &File) -> Result<Bytes, Error> {
+        self.get(&format!("data/{}", file.sha256))
+            .await?
+            .ok_or_else(|| self.missing(file))
+    }
+
+    /// The error for a file with other contents than its name says.
+    pub fn damaged(&self, file: &File) -> Error {
+        Error::Refused(format!(
+            "{}/data/{} is damaged: use another backup, and remove the file so that no later backup counts on it",
+            self.url, file.sha256
+        ))
+    }
+
+    /// Refuses files that are missing or have another size.
+    pub(crate) async fn check_files(&self, files: &[&File]) -> Result<(), Error> {
+        let found = self.list("data").await?;
+        files
+            .iter()
+            .try_for_each(|file| match found.get(&file.sha256) {
+                Some(found) if found.size == file.size => Ok(()),
+                Some(_) => Err(self.damaged(file)),
+                None => Err(self.missing(file)),
+            })
+    }
+
+    pub(crate) fn unknown(&self, id: &str) -> Error {
+        Error::Refused(format!(
+            "{} has no backup `{id}`: see `backup list`",
+            self.url
+        ))
+    }
+
+    pub(crate) async fn read_manifest(&self, name: &str) -> Result<Option<Manifest>, Error> {
+        let stored = self.get(name).await?;
+        stored
+            .map(|it| manifest::decode(&it, &format!("{}/{name}", self.url)))
+            .transpose()
+    }
+
+    /// The files of a folder, by name. Hidden ones, as file managers leave them, do not count.
+    pub(crate) async fn list(&self, folder: &str) -> Result<BTreeMap<String, ObjectMeta>, Error> {
+        let named = |it: ObjectMeta| (it.location.filename().unwrap_or_default().to_owned(), it);
+        let found = self
+            .store
+            .list(Some(&folder.into()))
+            .map_ok(named)
+            .try_collect()
+            .await;
+        let mut found: BTreeMap<String, _> =
+            found.map_err(|error| self.failed("list", folder, &error))?;
+        found.retain(|name, _| !name.starts_with('.') && name != folder);
+        Ok(found)
+    }
+
+    pub(crate) async fn put(&self, name: &str, contents: Bytes) -> Result<(), Error> {
+        let stored = self.store.put(&name.into(), contents.into()).await;
+        stored
+            .map(drop)
+            .map_err(|error| self.failed("write", name, &error))
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
+        match self.store.delete(&name.into()).await {
+            Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed("remove", name, &error)),
+        }
+    }
+
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        let contents = match self.store.get(&name.into()).await {
+            Err(StoreError::NotFound { .. }) => return Ok(None),
+            Ok(found) if found.meta.size > FILE_BYTES_MAX => {
+                return Err(Error::Refused(format!(
+                    "{}/{name} is too large for a file of a backup: remove it",
+                    self.url
+                )));
+            }
+            Ok(found) => found.bytes().await,
+            Err(error) => Err(error),
+        };
+        contents
+            .map(Some)
+            .map_err(|error| self.failed("read", name, &error))
+    }
+
+    fn missing(&self, file: &File) -> Error {
+        Error::Refused(format!(
+            "{}/data/{} is missing: bring it back, or use another backup",
+            self.url, file.sha256
+        ))
+    }
+
+    fn failed(&self, verb: &str, name: &str, error: &StoreError) -> Error {
+        let remedy = match error {
+            StoreError::PermissionDenied { .. } | StoreError::Unauthenticated { .. } => {
+                "the credentials and their permissions"
+            }
+            _ if self.dir.is_some() => "the path, its permissions and its free space",
+            _ => "the bucket, its endpoint and its quota",
+        };
+        Error::Refused(format!(
+            "cannot {verb} {}/{name} ({}): check {remedy}",
+            self.url,
+            cause(error)
+        ))
+    }
+}

@@ -1,0 +1,99 @@
+//! Removes backups, and then the files that no backup names.
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+
+use crate::lock::Holder;
+use crate::{Error, Place, manifest};
+
+/// The backups to remove.
+#[derive(Clone, Debug)]
+pub enum Removal {
+    /// These.
+    Named(Vec<String>),
+    /// All but so many of the newest.
+    AllBut(NonZeroUsize),
+}
+
+/// The backups and files of a removal.
+#[derive(Clone, Debug)]
+pub struct Pruned {
+    /// Names of the backups.
+    pub backups: Vec<String>,
+    /// Names of the files.
+    pub files: Vec<String>,
+    /// Size of the files.
+    pub bytes: u64,
+}
+
+impl Place {
+    /// Works out what a removal would take.
+    pub async fn plan_removal(&self, removal: &Removal) -> Result<Pruned, Error> {
+        let ids = self.ids().await?;
+        let backups = match removal {
+            Removal::Named(named) => named.clone(),
+            Removal::AllBut(count) => ids[..ids.len().saturating_sub(count.get())].to_vec(),
+        };
+        if let Some(unknown) = backups.iter().find(|id| !ids.contains(id)) {
+            return Err(self.unknown(unknown));
+        }
+        let mut files = self.list("data").await?;
+        files.retain(|name, _| is_digest(name));
+        for id in ids.iter().filter(|id| !backups.contains(id)) {
+            for file in manifest::files(&self.manifest(Some(id)).await?) {
+                files.remove(&file.sha256);
+            }
+        }
+        let bytes = files.values().map(|file| file.size).sum();
+        Ok(Pruned {
+            backups,
+            files: files.into_keys().collect(),
+            bytes,
+        })
+    }
+
+    /// Carries a removal out. The next one completes one that is interrupted.
+    pub async fn remove(&self, removal: &Removal) -> Result<Pruned, Error> {
+        self.check_claimed().await?;
+        let work = async {
+            let pruned = self.plan_removal(removal).await?;
+            for id in &pruned.backups {
+                self.delete(&format!("verified/{id}")).await?;
+                self.delete(&format!("backups/{id}")).await?;
+            }
+            if let Some(dir) = self.dir.clone() {
+                let tidied = tokio::task::spawn_blocking(move || tidy(&dir)).await;
+                let tidied = tidied.unwrap_or_else(|error| Err(error.into()));
+                tidied.map_err(|error| Error::Refused(format!("{}: {error}", self.url())))?;
+            }
+            for file in &pruned.files {
+                self.delete(&format!("data/{file}")).await?;
+            }
+            Ok(pruned)
+        };
+        self.locked(Holder::Removal, Box::pin(work)).await
+    }
+}
+
+/// Makes the removal of manifests durable, and removes the halves of files that killed stores have left.
+fn tidy(dir: &Path) -> std::io::Result<()> {
+    if dir.join("backups").exists() {
+        std::fs::File::open(dir.join("backups"))?.sync_all()?;
+    }
+    for entry in dir.join("data").read_dir().into_iter().flatten() {
+        let entry = entry?;
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .split_once('#')
+            .is_some_and(|(name, _)| is_digest(name))
+        {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn is_digest(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

@@ -1,0 +1,193 @@
+//! Has leaders read the files of a backup, to compare them with their regions or to write them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use tinykv_keys::{Bounds, RoutingKey};
+use tinykv_proto::backup::{
+    Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
+};
+use tinykv_proto::placement::add_operator_request::Action;
+use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
+use tokio::time::sleep;
+
+use crate::cluster::{Cluster, Patience, lengthy, no_leader};
+use crate::{Error, Place, manifest};
+
+/// Regions are cut beforehand so that each gets about so many bytes of files.
+const REGION_BYTES: u64 = 32 << 20;
+
+/// Keys of one split, as placement allows.
+const SPLIT_KEYS_MAX: usize = 64;
+
+/// One reading of all files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pass {
+    /// Checks the files and compares them with the cluster.
+    Compare,
+    /// Writes their keys.
+    Write,
+}
+
+/// The keys of a backup that begin with a prefix, on their way into a cluster.
+#[derive(Debug)]
+pub struct Restore<'a> {
+    /// The cluster that gets them.
+    pub cluster: &'a Cluster,
+    /// The place of the backup.
+    pub place: &'a Place,
+    /// The backup.
+    pub manifest: &'a Manifest,
+    /// The prefix in the backup.
+    pub prefix: Bytes,
+    /// The prefix in the cluster.
+    pub new_prefix: Bytes,
+}
+
+impl Restore<'_> {
+    /// The files that may hold such keys.
+    pub fn files(&self) -> Vec<&File> {
+        let prefix = &self.prefix;
+        let may_hold = |it: &&File| {
+            it.last_key >= prefix && (it.first_key < prefix || it.first_key.starts_with(prefix))
+        };
+        manifest::files(self.manifest).filter(may_hold).collect()
+    }
+
+    /// Takes a pass. `advanced` hears of the bytes of each step and of all keys so far.
+    pub async fn run(&self, pass: Pass, advanced: impl Fn(u64, u64)) -> Result<Tally, Error> {
+        self.place.check_files(&self.files()).await?;
+        self.cluster.refresh().await?;
+        if pass == Pass::Write {
+            self.split().await?;
+        }
+        let total = Mutex::new(Tally::default());
+        let restore = async |file: &File| {
+            let (mut key, mut patience) = (self.first_key(file), Patience::default());
+            loop {
+                match self.step(file, &key, pass).await {
+                    Ok(answer) => {
+                        let (tally, mut total) = (answer.tally.unwrap_or_default(), total.lock());
+                        add(&mut total, &tally);
+                        advanced(tally.bytes, total.keys);
+                        (key, patience) = (answer.resume_key, Patience::default());
+                        if key.is_empty() {
+                            return Ok::<_, Error>(());
+                        }
+                    }
+                    Err(error) => {
+                        patience.wait(error).await?;
+                        let _the_old_routes_may_do = self.cluster.refresh().await;
+                    }
+                }
+            }
+        };
+        let at_once = self.cluster.store_count() + 1;
+        stream::iter(self.files())
+            .map(Ok)
+            .try_for_each_concurrent(at_once, &restore)
+            .await?;
+        Ok(total.into_inner())
+    }
+
+    /// Goes through a file from a key on, as far as the region of that key reaches.
+    async fn step(
+        &self,
+        file: &File,
+        key: &Bytes,
+        pass: Pass,
+    ) -> Result<RestoreFileResponse, Error> {
+        let regions = self.cluster.regions();
+        let region = regions
+            .iter()
+            .find(|it| contains(&it.bounds(), file.family(), key))
+            .ok_or_else(no_leader)?;
+        let request = RestoreFileRequest {
+            context: region.context(),
+            url: self.place.url().to_owned(),
+            file: Some(file.clone()),
+            prefix: self.prefix.clone(),
+            new_prefix: self.new_prefix.clone(),
+            start_key: key.clone(),
+            writes: pass == Pass::Write,
+        };
+        let answer = self
+            .cluster
+            .store(region.leader.store_id)?
+            .restore_file(lengthy(request))
+            .await;
+        region.verdict::<RestoreFileRequest>(answer)
+    }
+
+    fn first_key(&self, file: &File) -> Bytes {
+        let rest = file
+            .first_key
+            .strip_prefix(&self.prefix[..])
+            .unwrap_or_default();
+        [&self.new_prefix, rest].concat().into()
+    }
+
+    /// Cuts regions while they are empty and cheap to move. One that is not cut now splits later by its size.
+    async fn split(&self) -> Result<(), Error> {
+        let (mut borders, mut bytes) = (BTreeSet::new(), 0);
+        for file in self.files() {
+            if bytes >= REGION_BYTES {
+                bytes = 0;
+                borders.insert(match file.family() {
+                    Family::Raw => RoutingKey::cut_before_raw(&self.first_key(file)),
+                    _ => RoutingKey::of_encoded(&self.first_key(file)),
+                });
+            }
+            bytes += file.size;
+        }
+        for _ in 0..40 {
+            let mut is_done = true;
+            for region in self.cluster.refresh().await?.iter() {
+                let inside: Vec<_> = borders
+                    .iter()
+                    .filter(|it| region.bounds().can_split_at(it))
+                    .collect();
+                if !inside.is_empty() {
+                    let keys = inside.iter().step_by(inside.len().div_ceil(SPLIT_KEYS_MAX));
+                    let keys = keys
+                        .map(|key| Bytes::copy_from_slice(key.as_bytes()))
+                        .collect();
+                    let action = Some(Action::Split(SplitAtKeys { keys }));
+                    let request = AddOperatorRequest {
+                        region_id: region.meta.id,
+                        action,
+                        ..AddOperatorRequest::default()
+                    };
+                    let _may_be_under_way = self.cluster.link.call(request).await;
+                    is_done = false;
+                }
+            }
+            if is_done {
+                break;
+            }
+            sleep(Duration::from_millis(250)).await;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a key of a family lies in a range of routing keys.
+pub fn contains(bounds: &Bounds<'_>, family: Family, key: &[u8]) -> bool {
+    match family {
+        Family::Raw => bounds.contains_raw(key),
+        Family::KeyspaceRaw | Family::Transactional => bounds.contains_encoded(key),
+    }
+}
+
+/// Adds one tally to another.
+pub fn add(total: &mut Tally, more: &Tally) {
+    total.keys += more.keys;
+    total.bytes += more.bytes;
+    total.expired += more.expired;
+    total.equal += more.equal;
+    total.different += more.different;
+    total.checksum = total.checksum.wrapping_add(more.checksum);
+}

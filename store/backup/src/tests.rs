@@ -1,0 +1,68 @@
+use std::num::NonZeroUsize;
+
+use bytes::Bytes;
+use proptest::collection::{btree_map, vec};
+use proptest::prelude::*;
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::{Family, Manifest, Pair, Part};
+
+use crate::lock::Holder;
+use crate::{Place, Removal, file, manifest};
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn files_and_manifests_come_back_whole_or_not_at_all(
+        pairs in btree_map(vec(any::<u8>(), 1..9), (prop_oneof![0..9_usize, 0..700_000_usize], any::<u64>()), 1..12),
+        at: usize,
+        flip in 1..=u8::MAX,
+    ) {
+        let pair = |(key, (len, expires_at_ms))| Pair { key: Bytes::from(key), value: vec![7; len].into(), expires_at_ms };
+        let pairs: Vec<Pair> = pairs.into_iter().map(pair).collect();
+        let mut writer = file::Writer::default();
+        pairs.iter().for_each(|pair| writer.add(pair.clone()));
+        let (described, contents) = writer.finish(Family::Raw).expect("it has pairs");
+        let blocks = file::blocks(&described, contents.clone()).expect("whole");
+        prop_assert!(blocks.iter().flat_map(|it| file::pairs(it).expect("whole")).eq(pairs));
+
+        let spoiled = |whole: &Bytes| {
+            let mut flipped = whole.to_vec();
+            flipped[at % whole.len()] ^= flip;
+            [flipped.into(), whole.slice(..at % whole.len())]
+        };
+        prop_assert_eq!(spoiled(&contents).map(|it| file::blocks(&described, it)), [None, None]);
+        let parts = vec![Part { files: vec![described], ..Part::default() }];
+        let whole = Manifest { parts, ..Manifest::default() };
+        let stored = manifest::encode(&whole);
+        prop_assert_eq!(manifest::decode(&stored, ""), Ok(whole));
+        prop_assert!(spoiled(&stored).iter().all(|it| manifest::decode(it, "").is_err()));
+    }
+
+    #[test]
+    fn each_key_is_in_a_part_or_in_a_gap(is_done in vec(any::<bool>(), 4)) {
+        let borders: [&[u8]; 5] = [b"", b"b", b"d", b"f", b""];
+        let done = (0..4).rev().filter(|at| is_done[*at]).map(|at| Bounds::new(borders[at], borders[at + 1]));
+        let all: Vec<_> = manifest::gaps(done.clone()).into_iter().chain(done).collect();
+        for key in b'a'..b'h' {
+            prop_assert_eq!(all.iter().filter(|it| it.contains(&[key])).count(), 1);
+        }
+    }
+}
+
+#[tokio::test]
+async fn backups_and_removals_exclude_each_other() {
+    let (place, removal) = (Place::in_memory(), Removal::AllBut(NonZeroUsize::MIN));
+    place.claim(1).await.expect("it is empty");
+    let refused = place.locked(Holder::Backup, place.remove(&removal)).await;
+    assert!(
+        refused
+            .expect_err("locked")
+            .to_string()
+            .starts_with("a backup is under way")
+    );
+    let backup = || place.locked(Holder::Backup, async { Ok(()) });
+    assert!(place.locked(Holder::Removal, backup()).await.is_err());
+    assert_eq!(place.locked(Holder::Backup, backup()).await, Ok(()));
+    assert!(place.remove(&removal).await.is_ok());
+}
