@@ -34,3 +34,13 @@ groups:
         expr: tinykv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         annotations:
           summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 30 days"
+      - alert: TinykvBackupOverdue
+        expr: time() - max(tinykv_backup_completed_timestamp_seconds) > 2 * max(tinykv_backup_interval_seconds > 0)
+        for: 1h
+        annotations:
+          summary: "scheduled backups do not complete: see tinykv-ctl status"
+      - alert: TinykvBackupNotVerified
+        expr: time() - max(tinykv_backup_verified_timestamp_seconds) > 8 * 86400
+        for: 1h
+        annotations:
+          summary: "no backup of the last 8 days is verified: run tinykv-ctl backup verify URL"

@@ -13,6 +13,9 @@ use tinykv_raft::PeerId;
 /// The port when none is given.
 pub const PORT: u16 = 2379;
 
+/// The name of a member that is given none.
+pub(crate) const NAME: &str = "placement-1";
+
 /// A member of the placement driver of TinyKV: it knows every store and region, hands out ids and
 /// timestamps, and keeps every region at its replica count.
 #[derive(Parser, Clone, Debug)]
@@ -22,7 +25,7 @@ pub struct Args {
     pub(crate) common: CommonArgs,
 
     /// Name of this member in --initial-cluster
-    #[arg(long, value_name = "NAME", default_value = "placement-1")]
+    #[arg(long, value_name = "NAME", default_value = NAME)]
     pub(crate) name: String,
 
     /// Address to listen on: gRPC for clients, stores and members, and HTTP

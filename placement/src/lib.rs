@@ -42,6 +42,7 @@ pub mod state;
 pub mod timestamps;
 pub mod view;
 
+mod cloning;
 mod group;
 mod joining;
 mod known_members;

@@ -146,7 +146,7 @@ fn rows() -> KeyRange {
     }
 }
 
-fn engine_key(row: &[u8]) -> Bytes {
+pub(crate) fn engine_key(row: &[u8]) -> Bytes {
     let mut key = BytesMut::with_capacity(1 + row.len());
     key.put_u8(ROWS);
     key.put_slice(row);

@@ -234,6 +234,23 @@ impl Collector for Figures {
         ] {
             gauge(name, help, value as u64)?;
         }
+        let backups = state.backups();
+        gauge(
+            "tinykv_backup_interval_seconds",
+            "Interval of scheduled backups; 0: none.",
+            backups.every_ms / 1000,
+        )?;
+        gauge(
+            "tinykv_backup_completed_timestamp_seconds",
+            "Time of the newest whole backup; 0: none.",
+            backups.completed_ms / 1000,
+        )?;
+        gauge(
+            "tinykv_backup_verified_timestamp_seconds",
+            "Time of the newest verified backup; 0: none.",
+            backups.verified_ms / 1000,
+        )?;
+
         Ok(())
     }
 }

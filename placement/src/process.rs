@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
+use tinykv_node::clones::{Clones, Parent};
 use tinykv_node::descriptors;
 use tinykv_node::failure::Failure;
 use tinykv_node::identity::{DataDir, Identity, Role};
@@ -34,9 +35,9 @@ use crate::core::{Core, CoreParts};
 use crate::joining::find_group;
 use crate::known_members::KnownMembers;
 use crate::machine::{Machine, SharedState};
-use crate::pages;
 use crate::platform::NodePlatform;
 use crate::resolver::MemberResolver;
+use crate::{cloning, pages};
 
 /// How long open requests may take to finish once the process is asked to end.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -50,6 +51,7 @@ pub struct Member {
     guard: Arc<Guard>,
     node: Node<Machine>,
     core: Core,
+    parent: Parent,
     tasks: Tasks,
     fatal: Fatal,
 }
@@ -118,6 +120,18 @@ impl Member {
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
+        let cloned = state.clone();
+        let parent = Parent {
+            data_dir: args.data_dir.clone(),
+            addr: listener.address(),
+            advertised: cluster.own().address.clone(),
+            resp_addr: None,
+            security: args.common.security.clone(),
+            memory: memory.budget,
+            seed: Box::new(move |request, path, address| {
+                cloning::seed(&cloned, request.cluster_id, path, address)
+            }),
+        };
         let core = Core::new(CoreParts {
             platform: Arc::new(NodePlatform::new(
                 node.handle(),
@@ -137,6 +151,7 @@ impl Member {
             guard,
             node,
             core,
+            parent,
             tasks,
             fatal,
         })
@@ -171,6 +186,7 @@ impl Member {
                 .add_service(MembersServer::new(service.clone()))
                 .add_service(PlacementServer::new(service))
                 .add_service(self.node.peer_service().into_server())
+                .add_service(Clones::server(self.parent))
                 .add_service(health);
         let state = self.core.leader_loop().group().state().clone();
         let core_stop = Stop::new();

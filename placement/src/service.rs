@@ -6,6 +6,7 @@
 
 mod access;
 mod audit;
+mod backups;
 mod client_kind;
 mod heartbeats;
 mod history;
@@ -77,8 +78,8 @@ struct Shared {
     /// Members known from the start.
     first: Vec<FirstMember>,
     client_kinds: ClientKinds,
-    /// Held while the policy is changed: each revision builds on the one before.
-    policy_turn: tokio::sync::Mutex<()>,
+    /// Held while the policy or the record of backups is changed: each revision builds on the one before.
+    revision_turn: tokio::sync::Mutex<()>,
 }
 
 impl Service {
@@ -95,7 +96,7 @@ impl Service {
                 known_members,
                 first: cluster.members().to_vec(),
                 client_kinds: ClientKinds::default(),
-                policy_turn: tokio::sync::Mutex::default(),
+                revision_turn: tokio::sync::Mutex::default(),
             }),
         }
     }

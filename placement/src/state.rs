@@ -10,6 +10,7 @@
 //! epoch never falls (M1, M8).
 
 mod access;
+mod backups;
 mod command;
 mod history;
 mod kept;
@@ -37,6 +38,7 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
 pub use access::POLICY_FROM;
+pub use backups::{BACKUPS_FROM, Backups};
 pub use command::Command;
 pub use history::{HISTORY_FROM, History};
 pub use kept::{KEPT_PREFIXES_FROM, KeptPrefixes};
@@ -80,6 +82,7 @@ pub struct State {
     history: History,
     /// Users, roles and grants.
     policy: Arc<Policy>,
+    backups: Backups,
     /// Members of the group itself, invited ones among them.
     members: BTreeMap<PeerId, MemberRecord>,
     /// Members that were removed: they never come back under their ids (D9). Who they were is kept, for
@@ -103,6 +106,7 @@ impl Default for State {
             kept_prefixes: KeptPrefixes::default(),
             history: History::default(),
             policy: Arc::default(),
+            backups: Backups::default(),
             members: BTreeMap::new(),
             removed_members: BTreeMap::new(),
             routes: Routes::default(),
@@ -251,6 +255,7 @@ impl State {
                 until_ms,
                 now_ms,
             } => self.hold_history(name, at, (until_ms, now_ms), changes),
+            Command::SetBackups(backups) => Ok(self.set_backups(backups, changes)),
             Command::SetPolicy(policy) => self.set_policy(policy, changes),
             Command::UpdateRegions { regions } => self.update_regions(regions, changes),
             Command::ChangeSettings(settings) => self.change_settings(settings, changes),

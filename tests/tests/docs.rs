@@ -17,7 +17,7 @@ const OTHER_PAGES: [&str; 4] = [
 ];
 
 /// The letters that ids begin with: `D4`, `R10`. In comments no other word looks like that.
-const LETTERS: [char; 9] = ['A', 'C', 'D', 'F', 'K', 'L', 'M', 'P', 'R'];
+const LETTERS: [char; 10] = ['A', 'B', 'C', 'D', 'F', 'K', 'L', 'M', 'P', 'R'];
 
 #[test]
 fn every_id_in_a_comment_is_explained() {

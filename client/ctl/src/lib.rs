@@ -15,6 +15,7 @@ mod command;
 mod output;
 mod playground;
 mod private;
+mod processes;
 mod profile;
 mod protection;
 mod records;

@@ -104,6 +104,17 @@ fn write(bytes: &[u8]) {
     }
 }
 
+/// "3h 20m": the two largest units.
+pub(crate) fn duration(ms: u64) -> String {
+    let text = humantime::format_duration(std::time::Duration::from_secs(ms / 1000)).to_string();
+    text.split(' ').take(2).collect::<Vec<_>>().join(" ")
+}
+
+/// "1 key", "2 keys".
+pub(crate) fn count(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// "12.3 MiB".
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];

@@ -7,8 +7,8 @@ use tinykv_client::Credentials;
 use tinykv_proto::security::protection_client::ProtectionClient;
 use tinykv_proto::security::{DescribeRequest, DescribeResponse};
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 
+use crate::processes;
 use crate::status::Overview;
 
 /// How long a process may take to answer.
@@ -19,21 +19,25 @@ pub(crate) async fn survey(
     overview: &Overview,
     credentials: &Credentials,
 ) -> Vec<(String, Option<DescribeResponse>)> {
-    let members = overview
-        .members
-        .iter()
-        .map(|it| (format!("placement member {}", it.name), &it.address));
-    let stores = overview.stores.iter().filter(|it| it.state != "tombstone");
-    let stores = stores.map(|it| (format!("store {} ({})", it.id, it.address), &it.address));
-    join_all(members.chain(stores).map(|(name, address)| async move {
-        (
-            name,
-            timeout(ANSWER_TIME_MAX, describe(address, credentials))
-                .await
-                .ok()
-                .flatten(),
+    let describe = async |process: processes::Process| {
+        let answer = timeout(
+            ANSWER_TIME_MAX,
+            ProtectionClient::new(process.channel).describe(DescribeRequest {}),
         )
-    }))
+        .await;
+        (
+            process.name,
+            answer
+                .ok()
+                .and_then(Result::ok)
+                .map(tonic::Response::into_inner),
+        )
+    };
+    join_all(
+        processes::all(overview, credentials, ANSWER_TIME_MAX)
+            .into_iter()
+            .map(describe),
+    )
     .await
 }
 
@@ -55,16 +59,4 @@ pub(crate) async fn warnings(overview: &Overview, credentials: &Credentials) -> 
         .flat_map(tinykv_tls::Tls::warnings);
     warnings.extend(own.map(|it| format!("tinykv-ctl {it}")));
     warnings
-}
-
-async fn describe(address: &str, credentials: &Credentials) -> Option<DescribeResponse> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let mut process = ProtectionClient::new(credentials.connect(endpoint).await.ok()?);
-    Some(
-        process
-            .describe(DescribeRequest {})
-            .await
-            .ok()?
-            .into_inner(),
-    )
 }

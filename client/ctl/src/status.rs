@@ -1,5 +1,7 @@
 //! The cluster at one glance: placement's overview as values that can be printed.
 
+mod backups;
+
 use std::time::Duration;
 use tinykv_client::Address;
 use tinykv_client::placement::{CallError, Link};
@@ -13,6 +15,7 @@ use tinykv_proto::{metapb, pdpb};
 
 use crate::command::Failure;
 use crate::text;
+pub(crate) use backups::Backups;
 
 /// How long a member may take to answer whether it is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +43,7 @@ pub(crate) struct Overview {
     pub(crate) regions: u64,
     pub(crate) regions_complete: u64,
     pub(crate) operators: Vec<Operator>,
+    pub(crate) backups: Backups,
     #[serde(skip)]
     pub(crate) region_list: Vec<Region>,
 }
@@ -239,6 +243,7 @@ impl Overview {
             regions: answer.regions_total,
             regions_complete: answer.regions_complete,
             operators: answer.operators.iter().map(Operator::of).collect(),
+            backups: Backups::of(answer.backups.clone()),
             region_list,
         }
     }
@@ -259,6 +264,14 @@ impl Overview {
 
     pub(crate) fn is_healthy(&self) -> bool {
         self.healthy
+    }
+
+    /// Whether the listed regions leave no gap.
+    pub(crate) fn has_all_keys(&self) -> bool {
+        let end = self.region_list.iter().try_fold(&[][..], |end, next| {
+            (next.start == end).then_some(&next.end[..])
+        });
+        end.is_some_and(|end| end.is_empty() || (self.region_list.len() as u64) < self.regions)
     }
 
     pub(crate) fn stores_up(&self) -> usize {

@@ -149,6 +149,7 @@ requests! { PlacementClient, AtLeastOnce, placement:
     scatter(ScatterRequest) -> ScatterResponse,
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
+    backups(BackupsRequest) -> BackupsResponse,
     remove_tombstones(RemoveTombstonesRequest) -> RemoveTombstonesResponse,
     report_lock_waits(ReportLockWaitsRequest) -> ReportLockWaitsResponse,
 }

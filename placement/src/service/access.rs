@@ -70,7 +70,7 @@ impl Access for Service {
             .map(Change::to_string)
             .collect::<Vec<_>>()
             .join("; ");
-        let _turn = self.shared.policy_turn.lock().await;
+        let _turn = self.shared.revision_turn.lock().await;
         let policy = self.current_policy(session).await?;
         let header = Some(self.operator_header(message.header.as_ref())?);
         let mut needs = steps

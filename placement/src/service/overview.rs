@@ -32,6 +32,7 @@ impl placement::placement_server::Placement for Service {
         let leader_member_id = group.known_leader().leader.map_or(0, |leader| leader.0);
         let cluster_version_possible = self.possible_version(&leadership).await;
         let (members, now) = (self.members(), group.now());
+        let now_ms = group.time_ms();
         // Always in this order: state, then coordinator.
         let state = group.state().read();
         let coordinator = leadership.coordinator();
@@ -54,6 +55,7 @@ impl placement::placement_server::Placement for Service {
             cluster_version: state.cluster_version(),
             cluster_version_possible,
             clock_ahead_ms: self.clock_ahead_ms(),
+            backups: Some(super::backups::status(state.backups(), now_ms)),
         }))
     }
 
@@ -132,6 +134,13 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::RemoveTombstonesRequest>,
     ) -> Result<Response<placement::RemoveTombstonesResponse>, Status> {
         audited(request, |it| self.forget_stores(it)).await
+    }
+
+    async fn backups(
+        &self,
+        request: Request<placement::BackupsRequest>,
+    ) -> Result<Response<placement::BackupsResponse>, Status> {
+        audited(request, |it| self.change_backups(it)).await
     }
 
     async fn report_lock_waits(

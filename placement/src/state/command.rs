@@ -14,6 +14,7 @@ use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
 use super::access::decode_policy;
+use super::backups::Backups;
 use super::records::{MemberRecord, StoreLife, StoreRecord, decode_labels, encode_labels};
 use super::rows::DecodeError;
 use super::settings::Settings;
@@ -153,6 +154,8 @@ pub enum Command {
     },
     /// Replaces users, roles and grants by their next revision; from cluster version 4 on.
     SetPolicy(Arc<Policy>),
+    /// Replaces the schedule and the results of backups; from cluster version 4 on.
+    SetBackups(Backups),
     /// Replaces the settings.
     ChangeSettings(Settings),
     /// Changes one setting.
@@ -238,6 +241,7 @@ impl Command {
                     out.u64(*number);
                 }
             }
+            Command::SetBackups(backups) => backups.encode(&mut out),
             Command::SetPolicy(policy) => out.bytes(policy.encode()),
             Command::ChangeSettings(settings) => settings.encode(&mut out),
             Command::ChangeSetting { name, value } => {
@@ -330,6 +334,7 @@ impl Command {
                 now_ms: from.u64()?,
             },
             26 => Command::SetPolicy(decode_policy(&mut from)?),
+            27 => Command::SetBackups(Backups::decode(&mut from)?),
             _ => return Err(from.error("unknown kind of command").into()),
         };
         from.end()?;
@@ -367,6 +372,7 @@ impl Command {
             Command::ClearHistory { .. } => 24,
             Command::HoldHistory { .. } => 25,
             Command::SetPolicy(_) => 26,
+            Command::SetBackups(_) => 27,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! | key | value |
 //! | --- | --- |
 //! | `a` | users, roles and grants; no row: none |
+//! | `b` | the schedule of backups and their latest results; no row: none |
 //! | `c` | cluster id, next id, timestamp bound, bootstrapped |
 //! | `e` + store id | a store that is to lead nothing: its id |
 //! | `f` + store id | a store that was forgotten: its id |
@@ -28,11 +29,12 @@ use super::history::History;
 use super::kept::KeptPrefixes;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
-use super::{FIRST_ID, State};
+use super::{Backups, FIRST_ID, State};
 
 const VERSION: u8 = 1;
 
 const ACCESS: u8 = b'a';
+const BACKUPS: u8 = b'b';
 const CLUSTER: u8 = b'c';
 const EVICTED: u8 = b'e';
 const FORGOTTEN: u8 = b'f';
@@ -105,6 +107,10 @@ impl RowChange {
 
     pub(super) fn put_policy(policy: &Policy) -> RowChange {
         put(ACCESS, None, |out| out.bytes(policy.encode()))
+    }
+
+    pub(super) fn put_backups(backups: &Backups) -> RowChange {
+        put(BACKUPS, None, |out| backups.encode(out))
     }
 
     pub(super) fn put_version(version: u32) -> RowChange {
@@ -212,6 +218,7 @@ impl State {
             }
             CLUSTER_VERSION => self.cluster_version = from.u32()?,
             ACCESS => self.policy = decode_policy(&mut from)?,
+            BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
             HISTORY => self.history = History::decode(&mut from)?,
             KEPT_PREFIXES => self.kept_prefixes = KeptPrefixes::decode(&mut from)?,

@@ -650,6 +650,9 @@ pub struct OverviewResponse {
     /// in milliseconds, while placement's time follows it slowly; 0 otherwise.
     #[prost(sint64, tag = "12")]
     pub clock_ahead_ms: i64,
+    /// The schedule of backups and their latest results.
+    #[prost(message, optional, tag = "13")]
+    pub backups: ::core::option::Option<BackupStatus>,
 }
 /// What the cluster is told to be like.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -790,6 +793,83 @@ pub struct OperatorStatus {
     /// Of one that did not succeed: why, one sentence.
     #[prost(string, tag = "11")]
     pub outcome: ::prost::alloc::string::String,
+}
+/// Asks about backups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupsRequest {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    /// Absent: nothing changes.
+    #[prost(oneof = "backups_request::Change", tags = "2, 3, 4")]
+    pub change: ::core::option::Option<backups_request::Change>,
+}
+/// Nested message and enum types in `BackupsRequest`.
+pub mod backups_request {
+    /// Absent: nothing changes.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// Replaces the schedule; one without a URL ends it.
+        #[prost(message, tag = "2")]
+        Schedule(super::BackupSchedule),
+        /// A backup has ended.
+        #[prost(message, tag = "3")]
+        Result(super::BackupResult),
+        /// The backup of this time was verified.
+        #[prost(uint64, tag = "4")]
+        VerifiedMs(u64),
+    }
+}
+/// The status, unless the header holds an error (INVALID_VALUE: nothing changed).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupsResponse {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    /// After the change.
+    #[prost(message, optional, tag = "2")]
+    pub status: ::core::option::Option<BackupStatus>,
+}
+/// Regular backups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSchedule {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub every_ms: u64,
+    /// The newest backups that stay; 0: all.
+    #[prost(uint32, tag = "3")]
+    pub keep: u32,
+    #[prost(bool, tag = "4")]
+    pub is_one_moment: bool,
+}
+/// The end of a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupResult {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// When it began, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// Empty: it is whole.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+}
+/// Ages count from the beginning of a backup, and are absent if there is none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    #[prost(message, optional, tag = "1")]
+    pub schedule: ::core::option::Option<BackupSchedule>,
+    /// The schedule wants a backup now.
+    #[prost(bool, tag = "2")]
+    pub is_due: bool,
+    #[prost(uint64, optional, tag = "3")]
+    pub completed_age_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub verified_age_ms: ::core::option::Option<u64>,
+    /// Why the last backup failed.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
 }
 /// What shall become of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1345,6 +1425,31 @@ pub mod placement_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// The schedule of backups and their latest results; changes them first, if asked to.
+        pub async fn backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/Backups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "Backups"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1483,6 +1588,16 @@ pub mod placement_server {
             request: tonic::Request<super::ReportLockWaitsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportLockWaitsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// The schedule of backups and their latest results; changes them first, if asked to.
+        async fn backups(
+            &self,
+            request: tonic::Request<super::BackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BackupsResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2131,6 +2246,49 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportLockWaitsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/Backups" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupsSvc<T: Placement>(pub Arc<T>);
+                    impl<T: Placement> tonic::server::UnaryService<super::BackupsRequest>
+                    for BackupsSvc<T> {
+                        type Response = super::BackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -269,7 +269,7 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Creates a directory and those above it that are missing, each durable in its parent (D2).
-fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
+pub(crate) fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for ancestor in path.ancestors() {
         if ancestor.as_os_str().is_empty() || env.exists(ancestor)? {

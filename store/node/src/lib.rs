@@ -53,6 +53,7 @@ pub mod traffic;
 pub mod transport;
 
 pub mod accept;
+pub mod clones;
 pub mod connections;
 pub mod descriptors;
 

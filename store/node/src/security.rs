@@ -17,7 +17,7 @@ mod handshake;
 mod logins;
 mod report;
 pub(crate) mod rules;
-mod saved_policy;
+pub(crate) mod saved_policy;
 mod session;
 
 use std::net::SocketAddr;

@@ -63,7 +63,7 @@ pub async fn run(reporting: Reporting) {
 }
 
 /// Whether the region with the first key is led here: of all stores one does.
-fn leads_the_first(platform: &dyn Platform) -> bool {
+pub(crate) fn leads_the_first(platform: &dyn Platform) -> bool {
     let first = platform.directory().find(b"");
     first.is_some_and(|entry| entry.view().leads)
 }

@@ -104,6 +104,9 @@ pub enum Refused {
     /// A part of TiKV's protocol for transactions.
     #[error("TinyKV does not serve {0}")]
     NotServed(&'static str),
+    /// The place of a backup cannot be used, or a file in it.
+    #[error(transparent)]
+    Backup(#[from] tinykv_backup::Error),
     /// See [`crate::raw::read::Unanswered::BelowSafePoint`].
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use tinykv_backup::Place;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_node::directory::Directory;
@@ -163,6 +164,12 @@ pub trait Platform: Send + Sync {
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>>;
+    /// The place of backups at a URL.
+    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error>;
+
+    /// The number of processors.
+    fn processors(&self) -> usize;
+
     /// Forgets which member leads placement, so that the next call looks for it.
     fn forget_leader(&self);
 }

@@ -1,5 +1,6 @@
 //! A store's life: who it is, what it finds, serving, reporting, and an orderly end.
 
+mod copies;
 mod join;
 
 use std::ffi::OsString;
@@ -197,33 +198,27 @@ impl Store {
             &members(&settings),
             placement.credentials(),
         ));
-        let platform = NodePlatform {
+        let platform = |tasks: &Tasks| NodePlatform {
             node: node.handle(),
             env: Arc::clone(&env),
             placement: Arc::clone(&placement),
             leaders: Arc::clone(&leaders),
-            tasks: reporters.clone(),
+            tasks: tasks.clone(),
         };
         let heard = (changed_regions, Arc::clone(&told));
         let ends = (stop.clone(), fatal.clone());
-        let reporting = reporting(platform, &settings, heard, ends);
+        let reporting = reporting(platform(&reporters), &settings, heard, ends);
         let listening_on = listeners.grpc.address();
         let serving = Stop::new();
         let memory = Memory::new(&shares);
         memory.watch(&reporters, stop.clone());
-        let platform = NodePlatform {
-            node: node.handle(),
-            env: Arc::clone(&env),
-            placement: Arc::clone(&placement),
-            leaders: Arc::clone(&leaders),
-            tasks: servers.clone(),
-        };
+        let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &reporting, serving.clone(), memories);
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
-        let services = calls
-            .routes()
+        let process = (listening_on, placement.credentials(), shares.budget);
+        let services = copies::routes(&calls, &reporting, &settings, process)
             .add_service(service::check::server(checker.clone()))
             .add_service(node.peer_service().into_server())
             .add_service(health_service);

@@ -220,7 +220,7 @@ pub fn region_of_state(engine_key: &[u8]) -> Option<GroupId> {
     }
 }
 
-fn key_range(range: EngineRange) -> KeyRange {
+pub(crate) fn key_range(range: EngineRange) -> KeyRange {
     KeyRange {
         start: Bytes::from(range.start),
         end: Bytes::from(range.end),

@@ -70,7 +70,7 @@ impl View<'_> {
         self.show(reader, key, lock, newest)
     }
 
-    fn show(
+    pub(crate) fn show(
         &self,
         reader: &Reader,
         key: &[u8],

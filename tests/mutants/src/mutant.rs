@@ -110,6 +110,10 @@ pub enum Mutant {
     RawLockOverwritten,
     /// A read does not wait for the lock on a raw key.
     RawLockOverlooked,
+    /// A backup leaves out a key that is still locked by a committed transaction.
+    BackupOverlooksLock,
+    /// A backup keeps a file that lacks a version which was too new for the backup before.
+    BackupKeepsOutdatedFile,
     /// A transaction on raw keys commits although it has lost a lock.
     LostRawLockPrepared,
     /// The record of a transaction on raw keys is removed while some of its locks are left.
@@ -262,6 +266,8 @@ impl Mutant {
         Mutant::ReadersUnnoticed,
         Mutant::RawLockOverwritten,
         Mutant::RawLockOverlooked,
+        Mutant::BackupOverlooksLock,
+        Mutant::BackupKeepsOutdatedFile,
         Mutant::LostRawLockPrepared,
         Mutant::RawRecordForgottenEarly,
         Mutant::CommitClosedEarly,
@@ -360,6 +366,7 @@ impl Mutant {
             | Mutant::EarlierReadersForgotten
             | Mutant::ReadersUnnoticed => "T1, C5",
             Mutant::RawLockOverwritten => "C1, C6",
+            Mutant::BackupOverlooksLock | Mutant::BackupKeepsOutdatedFile => "B2",
             Mutant::RawLockOverlooked => "C1, C6",
             Mutant::LostRawLockPrepared => "C1, C6",
             Mutant::RawRecordForgottenEarly => "C1, C6",

@@ -36,6 +36,11 @@ impl Cluster {
             .args(["-u", &self.placements().join(",")])
             .args(["-o", "json", "--timeout", "30"])
             .args(arguments)
+            .current_dir(self.log_dir())
+            .env(
+                "TINYKV_BACKUP_CREDENTIALS",
+                self.log_dir().join("credentials"),
+            )
             .output();
         output.expect("the command line runs")
     }
@@ -53,6 +58,27 @@ impl Cluster {
             logs()
         );
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// The JSON that a command prints which has to succeed. Its words are separated by spaces.
+    ///
+    /// # Panics
+    /// It does not succeed.
+    pub fn json(&self, line: &str) -> serde_json::Value {
+        serde_json::from_str(&self.done(&line.split(' ').collect::<Vec<_>>())).expect(line)
+    }
+
+    /// Runs a command that has to be refused with a sentence.
+    ///
+    /// # Panics
+    /// It is not.
+    pub fn refused(&self, line: &str, sentence: &str) {
+        let output = self.ctl(&line.split(' ').collect::<Vec<_>>());
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(1) && told.contains(sentence),
+            "{line}: {output:?}"
+        );
     }
 
     /// Repeats a question until its answer is as wanted and its exit code is 0.

@@ -172,6 +172,8 @@ pub(super) struct Context {
     /// Which life each process is in.
     pub(super) lives: BTreeMap<StoreId, u64>,
     hellos: Hellos,
+    /// The storage of backups, which outlives all stores.
+    pub(super) backups: tinykv_backup::Place,
     /// Calls of stores that the bank makes for them.
     pub(super) errands: Vec<Errand>,
 }
@@ -193,6 +195,7 @@ impl Context {
             lives: BTreeMap::new(),
             hellos: Hellos::default(),
             errands: Vec::new(),
+            backups: tinykv_backup::Place::in_memory(),
         }
     }
 

@@ -9,6 +9,8 @@
 //!   `standalone.tsv.zst`: its keys and values, escaped as Rust does.
 //! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: name and type of
 //!   every metric.
+//!
+//! The test `backup` restores the samples in `tests/compat/backups`.
 
 mod archive;
 mod cluster;
@@ -29,6 +31,7 @@ fn versions() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(all).expect("the directory of versions");
     let mut versions: Vec<PathBuf> = entries
         .map(|entry| entry.expect("an entry").path())
+        .filter(|path| !path.ends_with("backups"))
         .collect();
     versions.sort();
     assert!(!versions.is_empty(), "no version is there");

@@ -46,6 +46,12 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         "KvCheckTxnStatus KvCleanup BatchCommands",
     ),
     (Administrator, "tikvpb.Tikv", "SplitRegion"),
+    (
+        Administrator,
+        "tinykv.backup.Backup",
+        "Start Watch ExportRegion RestoreFile Moment",
+    ),
+    (Administrator, "tinykv.backup.Clones", "Manage"),
     (Administrator, "tinykv.check.Check", "CheckRegion"),
     (Process, "tinykv.check.Check", "ReplicaSum"),
     (Process, "tinykv.peer.Peer", "Deliver SendSnapshot"),
@@ -55,7 +61,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         Administrator,
         "tinykv.placement.Placement",
         "AddOperator CancelOperator Configure Drain EvictLeaders Scatter LabelStore \
-     ChangeMembers KeepPrefix RemoveTombstones",
+     ChangeMembers KeepPrefix RemoveTombstones Backups",
     ),
     (Process, "tinykv.placement.Placement", "ReportLockWaits"),
     (Administrator, "tinykv.security.Access", "GetPolicy"),
@@ -192,8 +198,8 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
         let mut channels = BTreeMap::new();
         for (path, need, message) in table() {
             let addresses = match path.split(['.', '/']).rev().nth(1) {
-                Some("Tikv" | "Store" | "Check") => vec![store],
-                Some("Peer" | "Protection" | "Health") => vec![store, member],
+                Some("Tikv" | "Store" | "Check" | "Backup") => vec![store],
+                Some("Peer" | "Protection" | "Health" | "Clones") => vec![store, member],
                 _ => vec![member],
             };
             for address in addresses {

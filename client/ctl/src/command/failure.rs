@@ -106,3 +106,12 @@ impl From<TlsError> for Failure {
         Failure::Refused(error.to_string())
     }
 }
+
+impl From<tinykv_backup::Error> for Failure {
+    fn from(error: tinykv_backup::Error) -> Failure {
+        Failure::of_call(
+            matches!(error, tinykv_backup::Error::Unavailable(_)),
+            &error,
+        )
+    }
+}

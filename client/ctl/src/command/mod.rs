@@ -1,8 +1,10 @@
 //! The command line: what can be typed, and where it goes.
 
 mod auth;
+mod backup;
 mod cert;
 mod check;
+mod clone;
 mod completion;
 mod config;
 mod data;
@@ -23,6 +25,7 @@ mod profile;
 mod progress;
 mod recover;
 mod region;
+mod restore;
 mod role;
 mod scatter;
 mod status;
@@ -191,6 +194,14 @@ enum Command {
     Import(import::Import),
     /// Write records to a file or standard output, in the formats that import reads
     Export(export::Export),
+    /// Make, list, verify and schedule backups
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Write the keys of a backup into the running cluster
+    Restore(restore::RestoreCommand),
+    /// Run a second cluster on the same machines, from hard links to this one's tables
+    #[command(subcommand)]
+    Clone(clone::CloneCommand),
     /// Measure how fast the cluster is
     Bench(Bench),
     /// Recover regions that lost a majority of their replicas permanently
@@ -271,6 +282,9 @@ impl Cli {
             Command::Txn(txn) => txn.run(global).await,
             Command::Import(import) => import.run(global).await,
             Command::Export(export) => export.run(global).await,
+            Command::Backup(backup) => Box::pin(backup.run(global)).await,
+            Command::Restore(restore) => Box::pin(restore.run(global)).await,
+            Command::Clone(clone) => Box::pin(clone.run(global)).await,
             Command::Recover(recover) => recover.run(global).await,
             Command::Region(region) => region.run(global).await,
             Command::Check(check) => check.run(global).await,

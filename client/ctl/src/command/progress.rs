@@ -91,6 +91,12 @@ impl Progress {
         }
     }
 
+    /// The same for a transfer that tells its position and its size.
+    pub(crate) fn set(&self, (bytes, bytes_total): (u64, u64), records: u64) {
+        self.bar.set_length(bytes_total);
+        self.advance(bytes.saturating_sub(self.bar.position()), records);
+    }
+
     /// Takes the bar away; returns how long it took.
     pub(crate) fn finish(&self) -> Duration {
         let took = self.bar.elapsed();

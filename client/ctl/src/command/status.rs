@@ -45,6 +45,7 @@ fn print(overview: &Overview) {
         "regions: {}, of which {} have a leader and all replicas; replicas: {replicas}",
         overview.regions, overview.regions_complete
     ));
+    output::line(&overview.backups.to_string());
     output::line("");
     super::member::print(Output::Table, &overview.members);
     output::line("");

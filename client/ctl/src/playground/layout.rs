@@ -108,7 +108,7 @@ fn check(args: &PlaygroundArgs) -> Result<(), String> {
     Ok(())
 }
 
-fn process(role: Role, number: u16, address: String, dir: &Path) -> Planned {
+pub(super) fn process(role: Role, number: u16, address: String, dir: &Path) -> Planned {
     let name = match role {
         Role::Placement => format!("placement-{}", number + 1),
         Role::Store => format!("store-{}", number + 1),

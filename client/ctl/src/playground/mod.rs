@@ -10,6 +10,7 @@ mod certificates;
 mod directory;
 mod layout;
 mod process;
+mod temporary;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use certificates::Certificates;
 use directory::Directory;
 use layout::{Planned, Role};
 use process::Process;
+pub(crate) use temporary::temporary;
 
 use crate::command::Failure;
 use crate::output;
@@ -259,7 +261,7 @@ async fn first_end(processes: &mut [Process]) -> Failure {
         for process in processes.iter_mut() {
             if let Some(status) = process.has_ended() {
                 return Failure::Refused(format!(
-                    "{} {} while the cluster started; its log ends with:\n{}",
+                    "{} {}; its log ends with:\n{}",
                     process.planned.name,
                     process::describe(status),
                     last_lines(process)

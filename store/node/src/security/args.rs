@@ -81,6 +81,29 @@ impl SecurityArgs {
         })
     }
 
+    /// The flags that protect another process in the same way.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let files = [
+            ("ca", &self.tls_ca),
+            ("cert", &self.tls_cert),
+            ("key", &self.tls_key),
+        ]
+        .into_iter();
+        files
+            .filter_map(|(name, path)| Some(format!("--tls-{name}={}", path.as_ref()?.display())))
+            .chain((self.tls == Some(TlsMode::Optional)).then(|| "--tls=optional".to_owned()))
+            .chain(
+                self.tls_process_names
+                    .iter()
+                    .map(|name| format!("--tls-process-names={name}")),
+            )
+            .chain(
+                self.connections_per_address
+                    .map(|max| format!("--connections-per-address={max}")),
+            )
+            .collect()
+    }
+
     pub(super) fn requires_tls(&self) -> bool {
         self.tls_cert.is_some() && self.tls != Some(TlsMode::Optional)
     }

@@ -31,7 +31,10 @@ impl Need {
 
             ("/tinykv.placement.Placement", "Overview" | "ListOperators") => Need::User,
 
-            ("/tinykv.placement.Placement", _)
+            (
+                "/tinykv.placement.Placement" | "/tinykv.backup.Backup" | "/tinykv.backup.Clones",
+                _,
+            )
             | ("/tikvpb.Tikv", "SplitRegion")
             | ("/tinykv.check.Check", "CheckRegion")
             | ("/pdpb.PD", "UpdateGCSafePoint" | "UpdateServiceGCSafePoint" | "PutClusterConfig") => {

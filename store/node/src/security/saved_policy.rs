@@ -10,7 +10,7 @@ use tinykv_env::Env;
 use crate::failure::Failure;
 use crate::identity::{read_checked, write_checked};
 
-const FILE: &str = "POLICY";
+pub(crate) const FILE: &str = "POLICY";
 
 #[derive(Debug)]
 pub(super) struct SavedPolicy {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use tinykv_backup::Place;
 use tinykv_client::LeaderCalls;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
@@ -41,6 +42,14 @@ pub(crate) struct NodePlatform {
 }
 
 impl Platform for NodePlatform {
+    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error> {
+        Place::open(url)
+    }
+
+    fn processors(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
     fn env(&self) -> &dyn Env {
         self.env.as_ref()
     }

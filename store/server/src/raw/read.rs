@@ -273,7 +273,7 @@ impl View<'_> {
         self.check_unlocked(&range)
     }
 
-    fn check_unlocked(&self, data: &KeyRange) -> Result<(), Unanswered> {
+    pub(crate) fn check_unlocked(&self, data: &KeyRange) -> Result<(), Unanswered> {
         if self.may_have_locks
             && data.start < data.end
             && let Some(range) = space::raw_locks(data)

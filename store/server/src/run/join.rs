@@ -13,9 +13,10 @@ use tinykv_node::identity::DataDir;
 use tinykv_node::process::Stop;
 use tinykv_node::reachable::warn_if_chosen;
 use tinykv_proto::{metapb, pdpb};
-use tinykv_replica::StoreId;
+use tinykv_replica::{Birth, StoreId};
 
 use crate::bootstrap::Plan;
+use crate::cloning;
 use crate::config::Settings;
 use crate::machine::RawMachine;
 use crate::placement::{CallError, Placement, call_failure, directory_failure};
@@ -136,6 +137,14 @@ type Outcome<T> = Option<Result<T, Failure>>;
 
 impl Founding<'_> {
     async fn found(&self) -> Outcome<()> {
+        match cloning::births(self.env, self.data_dir) {
+            Err(failure) => return Some(Err(failure)),
+            Ok(None) => {}
+            Ok(Some(births)) => {
+                self.carry_out(births).await?;
+                return Some(cloning::forget_births(self.env, self.data_dir).map_err(storage));
+            }
+        }
         match Plan::load(self.env, self.data_dir) {
             Err(error) => Some(Err(storage(error))),
             Ok(Some(plan)) => self.offer(&plan).await,
@@ -173,7 +182,7 @@ impl Founding<'_> {
         match self.ask(|| self.is_accepted(&shown)).await? {
             Err(failure) => return Some(Err(failure)),
             Ok(true) => {
-                self.carry_out(plan, store).await?;
+                self.carry_out(plan.births(store)).await?;
                 tracing::info!(regions = shown.len(), "founded the cluster");
             }
             Ok(false) => tracing::info!("another store founded the cluster"),
@@ -209,10 +218,10 @@ impl Founding<'_> {
 
     /// Brings the peers to life and waits until each leads, which it does only when its birth is
     /// durable.
-    async fn carry_out(&self, plan: &Plan, store: StoreId) -> Option<()> {
+    async fn carry_out(&self, births: Vec<Birth>) -> Option<()> {
         let directory = self.node.directory();
-        let groups: Vec<_> = plan.regions(store).iter().map(|region| region.id).collect();
-        for birth in plan.births(store) {
+        let groups: Vec<_> = births.iter().map(|birth| birth.state.region.id).collect();
+        for birth in births {
             if directory.group(birth.state.region.id).is_none() {
                 self.node.create(birth);
             }

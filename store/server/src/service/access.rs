@@ -5,9 +5,10 @@ use std::iter::once;
 
 use bytes::Bytes;
 use tinykv_access::Family::{self, Transactional};
+use tinykv_access::Grant;
 use tinykv_access::Level::{self, Admin, Read, Write};
 use tinykv_node::security::{Denial, Session};
-use tinykv_proto::{kvrpcpb as pb, store};
+use tinykv_proto::{backup, kvrpcpb as pb, store};
 use tonic::Request;
 
 use super::tikv_calls::{bounded, order};
@@ -149,6 +150,8 @@ guarded! { raw, |it, needs|
         .keys(Write, it.mutations.iter().map(|mutation| &mutation.key))
         .and_then(|()| needs.transaction(&it.command)),
     store::RawLockingRequest => needs.0.check_process(),
+    backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
+    backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
 }
 
 guarded! { transactional, |it, needs|

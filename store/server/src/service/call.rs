@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tinykv_keys::Asker;
 use tinykv_proto::kvrpcpb::{self as pb, Context};
-use tinykv_proto::{errorpb, store};
+use tinykv_proto::{backup, errorpb, store};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -46,7 +46,7 @@ pub trait Call: Message + Guarded {
 
 impl Calls {
     /// Serves a call that came alone.
-    pub(super) async fn serve<C: Call>(
+    pub(crate) async fn serve<C: Call>(
         &self,
         mut request: Request<C>,
     ) -> Result<Response<C::Response>, Status> {
@@ -162,6 +162,8 @@ macro_rules! told_by_text {
 }
 
 told_by_text!(
+    backup::ExportRegionResponse,
+    backup::RestoreFileResponse,
     pb::RawGetResponse,
     pb::RawPutResponse,
     pb::RawBatchPutResponse,
@@ -218,9 +220,9 @@ fn refusal(text: String) -> Option<pb::KvPair> {
 
 /// Requests about the keys of transactions, which are routed by their encoding.
 macro_rules! routed_by_encoding {
-    ($($request:ident => $response:ident),* $(,)?) => {
-        $(impl Message for pb::$request {
-            type Response = pb::$response;
+    ($package:ident: $($request:ident => $response:ident),* $(,)?) => {
+        $(impl Message for $package::$request {
+            type Response = $package::$response;
 
             fn context(&self) -> Option<&Context> {
                 self.context.as_ref()
@@ -233,7 +235,12 @@ macro_rules! routed_by_encoding {
     };
 }
 
-routed_by_encoding!(
+routed_by_encoding!(backup:
+    ExportRegionRequest => ExportRegionResponse,
+    RestoreFileRequest => RestoreFileResponse,
+);
+
+routed_by_encoding!(pb:
     DeleteRangeRequest => DeleteRangeResponse,
     UnsafeDestroyRangeRequest => UnsafeDestroyRangeResponse,
 );
@@ -242,7 +249,7 @@ routed_by_encoding!(
 /// alone.
 macro_rules! transactional {
     ($($request:ident => $response:ident),* $(,)?) => {
-        routed_by_encoding!($($request => $response),*);
+        routed_by_encoding!(pb: $($request => $response),*);
 
         $(impl From<Told> for pb::$response {
             fn from(told: Told) -> Self {
@@ -271,7 +278,7 @@ transactional!(
 /// The same for those whose responses have a list of errors.
 macro_rules! told_in_a_list {
     ($($request:ident => $response:ident),* $(,)?) => {
-        routed_by_encoding!($($request => $response),*);
+        routed_by_encoding!(pb: $($request => $response),*);
 
         $(impl From<Told> for pb::$response {
             fn from(told: Told) -> Self {

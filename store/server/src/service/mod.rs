@@ -4,9 +4,11 @@
 //! `percolator`; `timestamps` is about those of transactions. In front of that stands one implementation of
 //! `call::Call` for each request, from its fields to its response: TiKV's in `tikv_calls` and
 //! `percolator_calls`, ours in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, `batch` TiKV's
-//! stream of many calls. `check` is the service of a [`crate::check::Checker`].
+//! stream of many calls. `check` is the service of a [`crate::check::Checker`]. `backup` moves regions to and
+//! from files.
 
 mod access;
+mod backup;
 mod batch;
 mod blocked;
 mod call;
@@ -85,6 +87,7 @@ struct Shared {
     timestamps: Timestamps,
     lock_waits: Arc<LockWaits>,
     blocked: blocked::Blocked,
+    moments: backup::Moments,
     long_reads: Arc<LongReads>,
     figures: Figures,
     /// See [`Shares::message_bytes_max`].
@@ -162,6 +165,7 @@ impl Calls {
                 told: Arc::clone(&reporting.told),
                 commits: Arc::default(),
                 blocked: blocked::Blocked::default(),
+                moments: backup::Moments::default(),
                 timestamps: Timestamps::default(),
                 lock_waits: Arc::clone(&reporting.lock_waits),
                 long_reads: Arc::clone(&reporting.long_reads),

@@ -26,7 +26,7 @@ use crate::versions::{KeyRange, Shown};
 
 /// Keys that one log entry decides about where a request may name any number. Each of them is looked up when
 /// the entry is applied.
-const KEYS_MAX: usize = 1024;
+pub(super) const KEYS_MAX: usize = 1024;
 
 /// The outcome of a command, or why it changed nothing.
 pub(super) type Outcome = Result<Answer, Vec<Refusal>>;
@@ -240,7 +240,7 @@ impl Calls {
     }
 
     /// Refuses what the stores of an older release could not read.
-    fn check_cluster_version(&self) -> Result<(), Refused> {
+    pub(super) fn check_cluster_version(&self) -> Result<(), Refused> {
         let (needed, in_force) = (
             Operation::PERCOLATOR_FROM,
             self.shared.told.cluster_version(),
@@ -289,7 +289,10 @@ fn repeatable(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
 }
 
 /// Refuses keys that are too long, or lack the prefix that they need.
-fn check_keys<'a>(space: Space, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Refused> {
+pub(super) fn check_keys<'a>(
+    space: Space,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<(), Refused> {
     keys.into_iter()
         .try_for_each(|key| match (space, &key[..]) {
             // It may be one with a keyspace: all transactional keys stand together.

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::call::{Call, Destination};
 use super::{Calls, Failed, transact};
-use crate::checks::{RegionError, Target};
+use crate::checks::RegionError;
 use crate::command::locking::{Answer, Locking, Status};
 use crate::command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
 use crate::command::{Command, CommandError, Operation, Reply};
@@ -129,15 +129,7 @@ impl Calls {
         deadline: Duration,
     ) -> Option<Result<Answer, Failed>> {
         let directory = self.shared.platform.directory();
-        let view = directory.find(command.keys().first()?)?.view();
-        let region = &view.state.as_ref().filter(|_| view.leads)?.region;
-        let target = Target {
-            region: region.id,
-            epoch: region.epoch,
-            peer: view.peer,
-            store: self.shared.store,
-            term: view.term,
-        };
+        let target = self.target_if_led(&*directory.find(command.keys().first()?)?)?;
         let to = Destination {
             target,
             space: Space::Plain,

@@ -235,6 +235,19 @@ impl Calls {
             .map(|_| ())
     }
 
+    /// The address of a region for the store's own calls, if it is led here.
+    pub(super) fn target_if_led(&self, entry: &RegionEntry) -> Option<Target> {
+        let view = entry.view();
+        let region = &view.state.as_ref().filter(|_| view.leads)?.region;
+        Some(Target {
+            region: region.id,
+            epoch: region.epoch,
+            peer: view.peer,
+            store: self.shared.store,
+            term: view.term,
+        })
+    }
+
     /// Whether this store may be the one to ask; the region, if so.
     pub(super) fn check_here(&self, target: &Target) -> Result<Arc<RegionEntry>, RegionError> {
         let entry = self.shared.platform.directory().group(target.region);

@@ -76,6 +76,9 @@ impl Calls {
         term: Option<Term>,
     ) -> Result<Reply, Failed> {
         let operation = &command.operation;
+        if self.is_paused(operation) {
+            Box::pin(self.await_pause(operation)).await;
+        }
         let entry = self.check_here(target)?;
         if self.shared.platform.disk_is_low() && !frees_space(operation) {
             let view = entry.view();

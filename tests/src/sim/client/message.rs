@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
-use tinykv_proto::{kvrpcpb, store};
+use tinykv_proto::{backup, kvrpcpb, store};
 use tinykv_store::service::Calls;
 use tonic::Status;
 
@@ -129,6 +129,8 @@ methods!(
     PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Told::Done,
     PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Told::Done,
     ResolveLock: kvrpcpb::ResolveLockRequest => |_| Told::Done,
+    Export: backup::ExportRegionRequest => |_| Told::Done,
+    Restore: backup::RestoreFileRequest => |_| Told::Done,
 );
 
 /// An answer.

@@ -72,6 +72,7 @@ impl Life {
         running: &Running<Watched<RawMachine>>,
         env: &SimEnv,
         link: &Arc<Link>,
+        backups: &tinykv_backup::Place,
     ) -> Life {
         let syscalls = Arc::new(Syscalls::default());
         let platform = Arc::new(SimPlatform {
@@ -84,6 +85,7 @@ impl Life {
             link: Arc::clone(link),
             condition: Mutex::default(),
             writes: Arc::default(),
+            backups: backups.clone(),
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);

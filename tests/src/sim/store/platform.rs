@@ -51,6 +51,7 @@ pub(super) struct SimPlatform {
     pub(super) link: Arc<Link>,
     pub(super) condition: Mutex<Condition>,
     pub(super) writes: Arc<Writes>,
+    pub(super) backups: tinykv_backup::Place,
 }
 
 /// What a process notices about itself now and then.
@@ -142,6 +143,14 @@ fn found(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
 }
 
 impl Platform for SimPlatform {
+    fn backup_place(&self, _: &str) -> Result<tinykv_backup::Place, tinykv_backup::Error> {
+        Ok(self.backups.clone())
+    }
+
+    fn processors(&self) -> usize {
+        2
+    }
+
     fn env(&self) -> &dyn Env {
         &self.env
     }

@@ -8,13 +8,14 @@
 //! Tellers are tasks on one machine, the bank. It sends and waits by [`net`]; the world gives it answers and
 //! time. There is a bank only where there is placement, which gives out the timestamps.
 
+mod backups;
 mod commit;
 mod net;
 mod reserve;
 mod teller;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use tinykv_store::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
 use super::runtime::Tasks;
+use crate::checker::Operation;
 use crate::isolation::history::History;
 use net::Net;
 use teller::Teller;
@@ -37,7 +39,9 @@ pub(super) struct Bank {
     net: Arc<Net>,
     tasks: Tasks,
     history: Arc<History>,
-    accounts: Vec<String>,
+    keys: Vec<String>,
+    /// The reads of raw keys by backups, and what went wrong with them.
+    findings: Option<mpsc::Receiver<Result<Operation, String>>>,
     tellers: usize,
     /// What the tasks wait for: answers by the numbers of their calls, and points in time.
     answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
@@ -48,15 +52,15 @@ pub(super) struct Bank {
 }
 
 impl Bank {
-    /// A bank whose accounts have these keys. `index` is its number among the clients.
-    pub(super) fn new(index: usize, mut accounts: Vec<String>, mut random: Prng) -> Bank {
-        accounts.truncate(6);
+    /// A bank whose accounts have the first of these keys. `index` is its number among the clients.
+    pub(super) fn new(index: usize, keys: Vec<String>, mut random: Prng) -> Bank {
         let tellers = random.between(1, 3) as usize;
         Bank {
             net: Arc::new(Net::new(index, random)),
             tasks: Tasks::default(),
             history: Arc::default(),
-            accounts,
+            keys,
+            findings: None,
             tellers,
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
@@ -65,7 +69,17 @@ impl Bank {
         }
     }
 
-    pub(super) fn open(&mut self) {
+    pub(super) fn open(&mut self, place: tinykv_backup::Place) {
+        let (findings, found) = mpsc::channel();
+        self.findings = Some(found);
+        let backups = backups::Backups {
+            net: Arc::clone(&self.net),
+            history: Arc::clone(&self.history),
+            place,
+            keys: self.keys.clone(),
+            findings,
+        };
+        self.tasks.spawn(backups.work());
         for _ in 0..self.tellers {
             let teller = self.teller();
             self.tasks.spawn(teller.work());
@@ -83,7 +97,7 @@ impl Bank {
         Teller {
             net: Arc::clone(&self.net),
             history: Arc::clone(&self.history),
-            accounts: self.accounts.clone(),
+            accounts: self.keys.iter().take(6).cloned().collect(),
         }
     }
 
@@ -171,9 +185,13 @@ impl Bank {
         ))
     }
 
-    /// Whether everything that was read and committed fits together.
-    pub(super) fn check(&self) -> Result<(), String> {
-        self.history.check()
+    /// Whether everything that was read and committed fits together. Returns the reads of raw keys.
+    pub(super) fn check(&self) -> Result<Vec<Operation>, String> {
+        self.history.check()?;
+        self.findings
+            .iter()
+            .flat_map(mpsc::Receiver::try_iter)
+            .collect()
     }
 
     /// Rare paths that were taken since this was asked last.

@@ -189,7 +189,8 @@ impl World {
                 self.context.schedule.after(delay, draw);
             }
         }
-        self.at_bank(|bank| bank.open());
+        let place = self.context.backups.clone();
+        self.at_bank(|bank| bank.open(place));
         self.next_fault();
     }
 

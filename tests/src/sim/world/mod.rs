@@ -210,7 +210,7 @@ impl World {
             ));
         }
         if let Some(bank) = &self.bank {
-            bank.check()?;
+            self.history.extend(bank.check()?);
             for probe in bank.take_probes() {
                 self.context.report.probe(probe);
             }

@@ -1,0 +1,146 @@
+//! `backup create` and `backup schedule`: a store does the work.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tinykv_backup::{Cluster, Place};
+use tinykv_proto::backup::{self as pb, StartRequest};
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
+use tokio::time::{Instant, sleep};
+
+use super::Url;
+use crate::command::progress::Progress;
+use crate::command::{Failure, Global};
+use crate::output::{self, count, size};
+use crate::status::Backups;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+pub(in crate::command) struct Create {
+    #[command(flatten)]
+    place: Url,
+    /// Take the raw keys of all regions at one moment, by pausing their writes for less than 100 ms
+    #[arg(long)]
+    one_moment: bool,
+    /// Show the progress until the backup is whole
+    #[arg(long)]
+    wait: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::command) struct Schedule {
+    /// The place of the backups [default: show the schedule]
+    #[arg(requires = "every")]
+    url: Option<String>,
+    /// Interval, such as 30m, 6h or 1d; the first backup begins at once
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url")]
+    every: Option<Duration>,
+    /// Number of backups that stay in the place [default: all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "url")]
+    keep: Option<u32>,
+    /// As for `backup create`
+    #[arg(long, requires = "url")]
+    one_moment: bool,
+    /// End the schedule
+    #[arg(long, conflicts_with = "url")]
+    off: bool,
+}
+
+impl Create {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (cluster, url) = (Cluster::new(global.link()), Place::url_of(&self.place.url)?);
+        let request = StartRequest {
+            url: url.clone(),
+            is_one_moment: self.one_moment,
+        };
+        let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
+        if !self.wait {
+            let sentence = format!(
+                "store {store} has begun backup {id}; `backup list {url}` shows it once it is whole"
+            );
+            global.show(&json!({"id": id, "url": url, "store_id": store}), &sentence);
+            return Ok(());
+        }
+        let bar = Progress::new(Some(0));
+        let watched = watch(&cluster, store, &id, &bar, global.timeout).await;
+        let (seconds, done) = (bar.finish().as_secs_f64(), watched?);
+        let outcome = json!({
+            "id": id, "url": url, "store_id": store, "keys": done.keys, "regions": done.regions,
+            "regions_unchanged": done.regions_unchanged, "written_bytes": done.written_bytes,
+            "pause_us": done.pause_us, "seconds": seconds,
+        });
+        let sentence = format!(
+            "backup {id} is whole: {} in {} regions, {} of them unchanged; wrote {} in {seconds:.1} s",
+            count(done.keys, "key"),
+            done.regions,
+            done.regions_unchanged,
+            size(done.written_bytes)
+        );
+        global.show(&outcome, &sentence);
+        Ok(())
+    }
+}
+
+async fn watch(
+    cluster: &Cluster,
+    store: u64,
+    id: &str,
+    bar: &Progress,
+    timeout: Option<Duration>,
+) -> Result<pb::Progress, Failure> {
+    const AGAIN: &str = "the next `backup create` continues from the files that were written";
+    let (begun, mut waits_for) = (Instant::now(), String::new());
+    loop {
+        let Some(now) = cluster.progress(store).await.ok().filter(|it| it.id == id) else {
+            return Err(Failure::Unreachable(format!(
+                "store {store} no longer reports on backup {id}: see `backup list`; {AGAIN}"
+            )));
+        };
+        bar.set((now.bytes_done, now.bytes), now.keys);
+        if !now.error.is_empty() {
+            return Err(Failure::Refused(format!(
+                "{}\nthere is no backup {id}; {AGAIN}",
+                now.error
+            )));
+        } else if now.is_over {
+            return Ok(now);
+        } else if timeout.is_some_and(|timeout| begun.elapsed() > timeout) {
+            return Err(Failure::Unreachable(format!(
+                "backup {id} is not whole yet, and goes on: see `backup list`"
+            )));
+        } else if !now.waits_for.is_empty() && now.waits_for != waits_for {
+            waits_for = now.waits_for;
+            output::note(&format!("trying again: {waits_for}"));
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
+}
+
+impl Schedule {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let schedule = BackupSchedule {
+            url: self
+                .url
+                .as_deref()
+                .map(Place::url_of)
+                .transpose()?
+                .unwrap_or_default(),
+            every_ms: u64::try_from(self.every.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            keep: self.keep.unwrap_or(0),
+            is_one_moment: self.one_moment,
+        };
+        let change = (self.off || self.url.is_some()).then_some(Change::Schedule(schedule));
+        let answer = global
+            .link()
+            .call_until_answered(BackupsRequest {
+                header: None,
+                change,
+            })
+            .await?;
+        let backups = Backups::of(answer.status);
+        global.show(&backups, &backups.to_string());
+        Ok(())
+    }
+}

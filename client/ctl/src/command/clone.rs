@@ -1,0 +1,258 @@
+//! `clone`: a second cluster whose processes are children of this one's.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::Serialize;
+use serde_json::json;
+use tinykv_backup::{Cluster, Moment, random_id};
+use tinykv_client::placement::Link;
+use tinykv_proto::backup::clones_client::ClonesClient;
+use tinykv_proto::backup::{CloneAction, CloneProcess, ManageRequest};
+use tokio::time::{Instant, sleep};
+
+use super::{Failure, Global};
+use crate::output;
+use crate::processes::{self, Process};
+use crate::status::{overview, overview_with_regions};
+
+/// How long a process may take to make its child, and the clone to be ready.
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum CloneCommand {
+    /// Make and start a clone with all keys of this moment, and one replica of each region
+    Create {
+        /// Letters, digits, - and _
+        name: String,
+        /// Number to add to the ports of this cluster [default: any free ports]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+        port_offset: Option<u16>,
+    },
+    /// List the processes of all clones
+    List,
+    /// Start the processes of a clone that do not run
+    Start {
+        /// The clone
+        name: String,
+    },
+    /// Stop a clone; its data stays
+    Stop {
+        /// The clone
+        name: String,
+    },
+    /// Stop a clone and remove its data
+    Delete {
+        /// The clone
+        name: String,
+        /// Confirm the removal
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// A process of a clone.
+#[derive(Debug, Serialize)]
+struct Child {
+    name: String,
+    parent: String,
+    address: String,
+    redis: String,
+    process: Option<u32>,
+    log: String,
+    #[serde(skip)]
+    host: Process,
+}
+
+impl CloneCommand {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let parents = processes::all(
+            &overview(&global.link()).await?,
+            &global.credentials,
+            TIME_MAX,
+        );
+        let mut children = list(&parents).await?;
+        let (name, action) = match self {
+            CloneCommand::List => {
+                output::list(
+                    global.output(),
+                    &children,
+                    &["clone", "beside", "address", "redis", "process"],
+                    |it| {
+                        let process = it.process.map_or("stopped".to_owned(), |id| id.to_string());
+                        vec![
+                            it.name.clone(),
+                            it.parent.clone(),
+                            it.address.clone(),
+                            it.redis.clone(),
+                            process,
+                        ]
+                    },
+                );
+                return Ok(());
+            }
+            CloneCommand::Create { name, .. } if children.iter().any(|it| it.name == name) => {
+                return Err(Failure::Refused(format!(
+                    "there is a clone `{name}`: give another name, or remove it with `clone delete`"
+                )));
+            }
+            CloneCommand::Create { name, port_offset } => {
+                return create(&name, port_offset, &parents, global).await;
+            }
+            CloneCommand::Delete { name, yes: false } => {
+                return Err(Failure::Refused(format!(
+                    "this removes all data of clone `{name}`: confirm it with --yes"
+                )));
+            }
+            CloneCommand::Delete { name, .. } => (name, CloneAction::Delete),
+            CloneCommand::Start { name } => (name, CloneAction::Start),
+            CloneCommand::Stop { name } => (name, CloneAction::Stop),
+        };
+        children.retain(|child| child.name == name);
+        let first = children.first().ok_or_else(|| {
+            Failure::Refused(format!("there is no clone `{name}`: see `clone list`"))
+        })?;
+        manage_all(children.iter().map(|it| &it.host), &request(action, &name)).await?;
+        let state = match action {
+            CloneAction::Start => return await_ready(&name, &first.address, global).await,
+            CloneAction::Stop => "stopped",
+            _ => "removed",
+        };
+        global.show(
+            &json!({"name": name, "state": state}),
+            &format!("clone {name} is {state}"),
+        );
+        Ok(())
+    }
+}
+
+async fn create(
+    name: &str,
+    port_offset: Option<u16>,
+    parents: &[Process],
+    global: &Global,
+) -> Result<(), Failure> {
+    let cluster = Cluster::new(global.link());
+    let moment = Moment::capture(&cluster, 0).await?;
+    let start = async {
+        let port_offset = port_offset.unwrap_or(0).into();
+        let mut request = ManageRequest {
+            cluster_id: random_id(),
+            port_offset,
+            moment: moment.id,
+            ..request(CloneAction::Create, name)
+        };
+        // The leader from after the moment has given out all ids and timestamps that are in it.
+        let members = processes::all(
+            &overview(cluster.link()).await?,
+            &global.credentials,
+            TIME_MAX,
+        );
+        let started = manage_all(members.iter().filter(|it| it.leads_placement), &request).await?;
+        request.placement = started
+            .into_iter()
+            .find(|it| it.name == name)
+            .ok_or(Failure::Unreachable(
+                "the placement driver has no leader".to_owned(),
+            ))?
+            .address;
+        manage_all(
+            members
+                .iter()
+                .filter(|it| it.store.is_some_and(|id| moment.stores.contains(&id))),
+            &request,
+        )
+        .await?;
+        Ok::<_, Failure>(request.placement)
+    };
+    let started = start.await;
+    moment.release(&cluster).await;
+    if started.is_err() {
+        let _listed_otherwise =
+            manage_all(parents.iter(), &request(CloneAction::Delete, name)).await;
+    }
+    await_ready(name, &started?, global).await
+}
+
+async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), Failure> {
+    let (link, begun) = (
+        Link::new_with(
+            &[address],
+            global.call_timeout(),
+            global.credentials.clone(),
+        ),
+        Instant::now(),
+    );
+    loop {
+        let state = match overview_with_regions(&link).await {
+            Ok(clone) if clone.is_healthy() && clone.has_all_keys() => {
+                let outcome = json!({"name": name, "state": "running", "cluster_id": clone.cluster_id, "placement": address});
+                global.show(
+                    &outcome,
+                    &format!("clone {name} runs; use it with: tinykv-ctl -u {address} status"),
+                );
+                return Ok(());
+            }
+            Ok(clone) => clone.one_line(),
+            Err(failure) => failure.to_string(),
+        };
+        if begun.elapsed() > TIME_MAX {
+            return Err(Failure::Unreachable(format!(
+                "clone {name} is not ready ({state}): `clone list -o json` names its logs"
+            )));
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// By clone; placement comes first in each.
+async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
+    let (mut children, request) = (Vec::new(), request(CloneAction::List, ""));
+    for (host, answer) in parents
+        .iter()
+        .zip(join_all(parents.iter().map(|it| manage(it, &request))).await)
+    {
+        match answer {
+            Err(Failure::Unreachable(sentence)) => {
+                output::note(&format!("{sentence}, and is left out"))
+            }
+            answer => children.extend(answer?.into_iter().map(|it| Child {
+                name: it.name,
+                parent: host.name.clone(),
+                address: it.address,
+                redis: it.redis_address,
+                process: (it.process_id > 0).then_some(it.process_id),
+                log: it.log,
+                host: host.clone(),
+            })),
+        }
+    }
+    children.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(children)
+}
+
+fn request(action: CloneAction, name: &str) -> ManageRequest {
+    ManageRequest {
+        action: action.into(),
+        name: name.to_owned(),
+        ..ManageRequest::default()
+    }
+}
+
+async fn manage_all(
+    parents: impl Iterator<Item = &Process>,
+    request: &ManageRequest,
+) -> Result<Vec<CloneProcess>, Failure> {
+    let answers = join_all(parents.map(|parent| manage(parent, request))).await;
+    Ok(answers.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+async fn manage(parent: &Process, request: &ManageRequest) -> Result<Vec<CloneProcess>, Failure> {
+    let answer = ClonesClient::new(parent.channel.clone())
+        .manage(request.clone())
+        .await;
+    Ok(answer
+        .map_err(|status| parent.failure(&status))?
+        .into_inner()
+        .processes)
+}

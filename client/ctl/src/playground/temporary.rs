@@ -1,0 +1,53 @@
+//! A playground of one store for the time of one piece of work.
+
+use std::net::TcpListener;
+
+use tinykv_client::placement::Link;
+
+use super::certificates::Certificates;
+use super::layout::{self, Role};
+use super::{ASK_TIMEOUT, Process, Report, first_end, stop, wait_until_ready};
+use crate::command::Failure;
+use crate::signals::Signals;
+
+/// Calls `work` with a link to a new cluster. Other users of the machine can reach neither its ports nor its files.
+pub(crate) async fn temporary<T>(
+    work: impl AsyncFnOnce(Link) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let failed = |error: std::io::Error| {
+        Failure::Refused(format!("cannot start a temporary cluster: {error}"))
+    };
+    let mut signals = Signals::listen()?;
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let dir = tempfile::Builder::new()
+        .prefix("tinykv-playground-")
+        .permissions(private)
+        .tempdir()
+        .map_err(failed)?;
+    let address = TcpListener::bind("127.0.0.1:0")
+        .and_then(|it| it.local_addr())
+        .map_err(failed)?
+        .to_string();
+    let mut planned = [
+        (Role::Placement, &address[..]),
+        (Role::Store, "127.0.0.1:0"),
+    ]
+    .map(|(role, address)| layout::process(role, 0, address.to_owned(), dir.path()));
+    planned[1].arguments.push(format!("--placement={address}"));
+    let certificates = Certificates::provide(dir.path(), &mut planned)?;
+    let memory = tinykv_store::MEMORY_MIN.max(tinykv_store::system_budget() / 4);
+    let started = planned
+        .into_iter()
+        .map(|planned| Process::start(planned, memory));
+    let mut processes = started
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(Failure::Refused)?;
+    let link = Link::new_with(&[address], 10 * ASK_TIMEOUT, certificates.process);
+    let outcome = tokio::select! {
+        outcome = Box::pin(async { wait_until_ready(&link, 1).await?; work(link).await }) => outcome,
+        ended = first_end(&mut processes) => Err(ended),
+        () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
+    };
+    stop(Report::Json, &mut processes).await;
+    outcome
+}

@@ -1,0 +1,74 @@
+//! The processes of a cluster, for calls that go to each of them.
+
+use std::time::Duration;
+
+use tinykv_client::Credentials;
+use tinykv_tls::Channel;
+use tonic::transport::Endpoint;
+use tonic::{Code, Status};
+
+use crate::command::Failure;
+use crate::status::Overview;
+
+/// A placement member or a store.
+#[derive(Clone, Debug)]
+pub(crate) struct Process {
+    /// For people.
+    pub(crate) name: String,
+    /// `None` for a member.
+    pub(crate) store: Option<u64>,
+    pub(crate) leads_placement: bool,
+    pub(crate) channel: Channel,
+}
+
+/// Members first, without stores that have left. Each call may take `timeout`.
+pub(crate) fn all(
+    overview: &Overview,
+    credentials: &Credentials,
+    timeout: Duration,
+) -> Vec<Process> {
+    let members = overview.members.iter().map(|it| {
+        (
+            format!("placement member {}", it.name),
+            &it.address,
+            None,
+            it.leader,
+        )
+    });
+    let stores = overview.stores.iter().filter(|it| it.state != "tombstone");
+    let stores = stores.map(|it| {
+        (
+            format!("store {} ({})", it.id, it.address),
+            &it.address,
+            Some(it.id),
+            false,
+        )
+    });
+    let process = |(name, address, store, leads_placement)| {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+        let endpoint = endpoint
+            .connect_timeout(timeout.min(Duration::from_secs(3)))
+            .timeout(timeout);
+        Some(Process {
+            name,
+            store,
+            leads_placement,
+            channel: credentials.connect_lazy(&endpoint),
+        })
+    };
+    members.chain(stores).filter_map(process).collect()
+}
+
+impl Process {
+    pub(crate) fn failure(&self, status: &Status) -> Failure {
+        match status.code() {
+            Code::Unimplemented => {
+                Failure::Refused(format!("{} is too old for this: upgrade it", self.name))
+            }
+            Code::Unavailable | Code::Cancelled | Code::Unknown => {
+                Failure::Unreachable(format!("{} does not answer", self.name))
+            }
+            _ => Failure::Refused(format!("{}: {}", self.name, status.message())),
+        }
+    }
+}

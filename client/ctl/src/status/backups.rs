@@ -1,0 +1,85 @@
+//! The schedule of backups and their latest results.
+
+use std::fmt;
+
+use serde::Serialize;
+use tinykv_proto::placement::{BackupSchedule, BackupStatus};
+
+use crate::output::duration;
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Backups {
+    schedule: Option<Schedule>,
+    completed_age_ms: Option<u64>,
+    verified_age_ms: Option<u64>,
+    /// Why the last backup failed.
+    error: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Schedule {
+    url: String,
+    every_ms: u64,
+    keep: Option<u32>,
+    is_one_moment: bool,
+}
+
+impl Backups {
+    pub(crate) fn of(status: Option<BackupStatus>) -> Backups {
+        let status = status.unwrap_or_default();
+        let schedule = |BackupSchedule {
+                            url,
+                            every_ms,
+                            keep,
+                            is_one_moment,
+                        }| Schedule {
+            url,
+            every_ms,
+            keep: (keep > 0).then_some(keep),
+            is_one_moment,
+        };
+        Backups {
+            schedule: status.schedule.map(schedule),
+            completed_age_ms: status.completed_age_ms,
+            verified_age_ms: status.verified_age_ms,
+            error: Some(status.error).filter(|error| !error.is_empty()),
+        }
+    }
+}
+
+impl fmt::Display for Backups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (
+            self.completed_age_ms.map(duration),
+            self.verified_age_ms.map(duration),
+        ) {
+            (None, _) => write!(f, "backups: none")?,
+            (Some(newest), None) => {
+                write!(f, "backups: the newest is {newest} old, none is verified")?
+            }
+            (Some(newest), Some(verified)) => write!(
+                f,
+                "backups: the newest is {newest} old, the newest verified one {verified}"
+            )?,
+        }
+        match &self.schedule {
+            None => write!(f, "; no schedule")?,
+            Some(Schedule {
+                url,
+                every_ms,
+                keep,
+                ..
+            }) => {
+                let keep = keep.map_or("all".to_owned(), |keep| keep.to_string());
+                write!(
+                    f,
+                    "; every {} to {url}, keeping {keep}",
+                    duration(*every_ms)
+                )?;
+            }
+        }
+        self.error
+            .iter()
+            .try_for_each(|error| write!(f, "\n  ! the last backup failed: {error}"))
+    }
+}

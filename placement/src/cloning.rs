@@ -1,0 +1,38 @@
+//! The data directory of a clone's only placement member: its group is born over rows that are there already.
+
+use std::path::Path;
+
+use tinykv_env::OsEnv;
+use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
+use tinykv_node::failure::Failure;
+use tinykv_node::identity::{DataDir, Role};
+
+use crate::config::{InitialCluster, NAME};
+use crate::machine::{SharedState, engine_key};
+use crate::state::RowChange;
+
+pub(crate) fn seed(
+    state: &SharedState,
+    cluster_id: u64,
+    path: &Path,
+    address: &str,
+) -> Result<(), Failure> {
+    let mut batch = WriteBatch::new();
+    for change in state.read().rows_of_clone(cluster_id) {
+        if let RowChange::Put(row) = change {
+            batch.put(engine_key(&row.key), row.value);
+        }
+    }
+    let version = state.read().cluster_version();
+    let mut dir = DataDir::open(OsEnv::shared(), path, Role::Placement)?;
+    let group = InitialCluster::parse(NAME, address, &[])?;
+    dir.establish(group.fingerprint(), group.own().id.0)?;
+    dir.record().adopt(version).map_err(Failure::storage)?;
+    let lsm = Lsm::open(
+        OsEnv::shared(),
+        &dir.engine_dir().join("lsm"),
+        LsmOptions::default(),
+    );
+    lsm.and_then(|lsm| lsm.write(&batch).and_then(|_| lsm.flush()))
+        .map_err(Failure::storage)
+}

@@ -1,0 +1,108 @@
+//! The schedule of backups and their latest results.
+
+use tinykv_proto::pdpb::ErrorType;
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, BackupsResponse};
+use tonic::Status;
+
+use super::{Service, failure};
+use crate::state::{BACKUPS_FROM, Backups, Command, State};
+
+/// A scheduled backup that failed is tried again after this time, or after its interval.
+const RETRY_MS: u64 = 60_000;
+
+/// Of a URL in bytes, of an error in characters.
+const TEXT_MAX: usize = 2048;
+
+impl Service {
+    pub(super) async fn change_backups(
+        &self,
+        request: BackupsRequest,
+    ) -> Result<BackupsResponse, Status> {
+        self.lead().await?;
+        let mut header = self.operator_header(request.header.as_ref())?;
+        let now_ms = self.group().time_ms();
+        if let Some(change) = request.change {
+            let _turn = self.shared.revision_turn.lock().await;
+            let next = changed(&self.group().state().read(), change, now_ms);
+            header = match next {
+                Ok(next) => self.change(header, &Command::SetBackups(next)).await?,
+                Err(sentence) => failure(header, ErrorType::InvalidValue, sentence),
+            };
+        }
+        let status = status(self.group().state().read().backups(), now_ms);
+        Ok(BackupsResponse {
+            header: Some(header),
+            status: Some(status),
+        })
+    }
+}
+
+pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
+    let Backups {
+        every_ms,
+        keep,
+        is_one_moment,
+        ..
+    } = *backups;
+    let schedule = (!backups.url.is_empty()).then(|| BackupSchedule {
+        url: backups.url.clone(),
+        every_ms,
+        keep,
+        is_one_moment,
+    });
+    let age = |at_ms| (at_ms > 0).then(|| now_ms.saturating_sub(at_ms));
+    BackupStatus {
+        is_due: schedule.is_some() && backups.due_ms <= now_ms,
+        schedule,
+        completed_age_ms: age(backups.completed_ms),
+        verified_age_ms: age(backups.verified_ms),
+        error: backups.error.clone(),
+    }
+}
+
+fn changed(state: &State, change: Change, now_ms: u64) -> Result<Backups, String> {
+    if state.cluster_version() < BACKUPS_FROM {
+        return Err(format!(
+            "this needs cluster version {BACKUPS_FROM}: run `tinykv-ctl config set cluster_version {BACKUPS_FROM}`"
+        ));
+    }
+    let mut next = state.backups().clone();
+    match change {
+        Change::Schedule(BackupSchedule {
+            url,
+            every_ms,
+            keep,
+            is_one_moment,
+        }) => {
+            if url.len() > TEXT_MAX || !url.is_empty() && every_ms < 1_000 {
+                return Err(format!(
+                    "a schedule needs an interval of at least 1s and a URL of at most {TEXT_MAX} bytes"
+                ));
+            }
+            next = Backups {
+                url,
+                every_ms,
+                keep,
+                is_one_moment,
+                due_ms: 0,
+                error: String::new(),
+                ..next
+            };
+        }
+        Change::Result(result) => {
+            if result.error.is_empty() {
+                next.completed_ms = next.completed_ms.max(result.at_ms);
+            }
+            if result.url == next.url {
+                next.due_ms = match result.error.is_empty() {
+                    true => result.at_ms.saturating_add(next.every_ms),
+                    false => now_ms + next.every_ms.min(RETRY_MS),
+                };
+            }
+            next.error = result.error.chars().take(TEXT_MAX).collect();
+        }
+        Change::VerifiedMs(at_ms) => next.verified_ms = next.verified_ms.max(at_ms.min(now_ms)),
+    }
+    Ok(next)
+}

@@ -1,0 +1,85 @@
+//! The schedule of backups and their latest results. Times are milliseconds since 1970; 0: never.
+
+use tinykv_replica::{Decoder, Encoder, FormatError};
+
+use super::{Reply, RowChange, State};
+
+/// The first cluster version whose members know about backups.
+pub const BACKUPS_FROM: u32 = 4;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backups {
+    /// The place of scheduled backups; empty: there is no schedule.
+    pub url: String,
+    /// Their interval.
+    pub every_ms: u64,
+    /// The newest ones that stay; 0: all.
+    pub keep: u32,
+    /// Whether writes pause for them.
+    pub is_one_moment: bool,
+    /// When the next one is due.
+    pub due_ms: u64,
+    /// The time of the newest whole backup.
+    pub completed_ms: u64,
+    /// The time of the newest verified backup.
+    pub verified_ms: u64,
+    /// Why the last backup failed.
+    pub error: String,
+}
+
+impl Backups {
+    pub(super) fn encode(&self, out: &mut Encoder) {
+        out.bytes(&self.url);
+        out.u64(self.every_ms);
+        out.u32(self.keep);
+        out.u8(self.is_one_moment.into());
+        out.u64(self.due_ms);
+        out.u64(self.completed_ms);
+        out.u64(self.verified_ms);
+        out.bytes(&self.error);
+    }
+
+    pub(super) fn decode(from: &mut Decoder<'_>) -> Result<Backups, FormatError> {
+        Ok(Backups {
+            url: from.text()?,
+            every_ms: from.u64()?,
+            keep: from.u32()?,
+            is_one_moment: from.u8()? != 0,
+            due_ms: from.u64()?,
+            completed_ms: from.u64()?,
+            verified_ms: from.u64()?,
+            error: from.text()?,
+        })
+    }
+}
+
+impl State {
+    /// The schedule of backups and their latest results.
+    pub fn backups(&self) -> &Backups {
+        &self.backups
+    }
+
+    pub(super) fn set_backups(&mut self, backups: Backups, changes: &mut Vec<RowChange>) -> Reply {
+        changes.push(RowChange::put_backups(&backups));
+        self.backups = backups;
+        Reply::Done
+    }
+
+    /// The first rows of a clone. Its stores and regions report by themselves, and it has no schedule of backups.
+    pub(crate) fn rows_of_clone(&self, cluster_id: u64) -> [RowChange; 6] {
+        let mut clone = State {
+            cluster_id,
+            ..self.clone()
+        };
+        clone.settings.replica_count = 1;
+        [
+            clone.cluster_row(),
+            RowChange::put_version(clone.cluster_version),
+            RowChange::put_settings(&clone.settings),
+            RowChange::put_kept_prefixes(&clone.kept_prefixes),
+            RowChange::put_history(&clone.history),
+            RowChange::put_policy(&clone.policy),
+        ]
+    }
+}

@@ -1,0 +1,196 @@
+//! The processes of clones, which a store or a placement member runs as its children.
+//!
+//! `clones/NAME` in the parent's data directory holds `data`, the child's own data directory, its `log`, and
+//! `FLAGS`, its addresses. `FLAGS` is written last: a directory without it is never started. A child has the
+//! certificates and the policy of its parent, and ends with it.
+
+mod child;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tinykv_env::OsEnv;
+use tinykv_proto::backup::clones_server::{self, ClonesServer};
+use tinykv_proto::backup::{CloneAction, CloneProcess, ManageRequest, ManageResponse};
+use tokio::process::Child;
+use tokio::sync::Mutex;
+use tonic::{Request, Response, Status};
+
+use crate::failure::Failure;
+use crate::identity::create_durably;
+use crate::security::{SecurityArgs, Session, saved_policy};
+use child::Flags;
+
+/// Clones beside one process.
+const CLONES_MAX: usize = 8;
+
+/// Fills the data directory of a child that is reached at an address. It may wait for the disk.
+pub type Seed = Box<dyn Fn(&ManageRequest, &Path, &str) -> Result<(), Failure> + Send + Sync>;
+
+/// The process that is cloned.
+pub struct Parent {
+    /// Its data directory.
+    pub data_dir: PathBuf,
+    /// Where it listens.
+    pub addr: SocketAddr,
+    /// Where others reach it.
+    pub advertised: String,
+    /// Where it serves Redis's clients.
+    pub resp_addr: Option<SocketAddr>,
+    /// Its certificates.
+    pub security: SecurityArgs,
+    /// The bytes of memory that it plans with. A child gets a quarter.
+    pub memory: u64,
+    /// See [`Seed`].
+    pub seed: Seed,
+}
+
+/// `tinykv.backup.Clones`.
+pub struct Clones {
+    parent: Arc<Parent>,
+    /// Held during a whole call, so that calls take turns.
+    children: Mutex<BTreeMap<String, Child>>,
+}
+
+#[tonic::async_trait]
+impl clones_server::Clones for Clones {
+    async fn manage(
+        &self,
+        mut request: Request<ManageRequest>,
+    ) -> Result<Response<ManageResponse>, Status> {
+        let (session, request) = (
+            request.extensions_mut().remove::<Session>(),
+            request.into_inner(),
+        );
+        let mut children = self.children.lock().await;
+        children.retain(|_, child| matches!(child.try_wait(), Ok(None)));
+        if request.action() != CloneAction::List {
+            let action = format!("clone {:?} {}", request.action(), request.name);
+            let error = self
+                .change(request, &mut children)
+                .await
+                .err()
+                .map(|it| it.to_string());
+            session.inspect(|session| session.changed(&action, error.as_deref()));
+            error.map_or(Ok(()), |error| Err(Status::failed_precondition(error)))?;
+        }
+        let mut processes = self
+            .on_disk(|parent| Ok(parent.list()))
+            .await
+            .unwrap_or_default();
+        for process in &mut processes {
+            process.process_id = children.get(&process.name).and_then(Child::id).unwrap_or(0);
+        }
+        Ok(Response::new(ManageResponse { processes }))
+    }
+}
+
+impl Clones {
+    /// The service of a process.
+    pub fn server(parent: Parent) -> ClonesServer<Clones> {
+        ClonesServer::new(Clones {
+            parent: Arc::new(parent),
+            children: Mutex::default(),
+        })
+    }
+
+    async fn change(
+        &self,
+        request: ManageRequest,
+        children: &mut BTreeMap<String, Child>,
+    ) -> Result<(), Failure> {
+        let (name, action) = (request.name.clone(), request.action());
+        let dir = self.parent.dir_of(&name)?;
+        if action == CloneAction::Create {
+            self.on_disk(move |parent| parent.create(&request)).await?;
+        }
+        match action {
+            CloneAction::Create | CloneAction::Start if !children.contains_key(&name) => {
+                children.insert(name, child::start(&self.parent, &dir)?);
+            }
+            CloneAction::Stop | CloneAction::Delete => {
+                if let Some(mut child) = children.remove(&name) {
+                    // Everything that it has acknowledged is durable.
+                    child.kill().await.map_err(Failure::other)?;
+                }
+            }
+            _ => {}
+        }
+        if action == CloneAction::Delete {
+            self.on_disk(move |_| child::remove(&dir).map_err(Failure::storage))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Parent) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let parent = Arc::clone(&self.parent);
+        tokio::task::spawn_blocking(move || work(&parent))
+            .await
+            .map_err(Failure::other)?
+    }
+}
+
+impl Parent {
+    fn dir_of(&self, name: &str) -> Result<PathBuf, Failure> {
+        let is_plain = name
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        match is_plain && (1..=64).contains(&name.len()) {
+            true => Ok(self.data_dir.join("clones").join(name)),
+            false => Err(Failure::configuration(
+                "the name of a clone has 1 to 64 letters, digits, `-` and `_`",
+            )),
+        }
+    }
+
+    fn list(&self) -> Vec<CloneProcess> {
+        let entries = self
+            .data_dir
+            .join("clones")
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten();
+        let describe = |entry: std::fs::DirEntry| {
+            let flags = Flags::load(&entry.path()).unwrap_or_default();
+            CloneProcess {
+                name: entry.file_name().to_string_lossy().into_owned(),
+                address: flags.get("advertise-addr"),
+                redis_address: flags.get("resp-addr"),
+                process_id: 0,
+                log: entry.path().join("log").display().to_string(),
+            }
+        };
+        entries.map(describe).collect()
+    }
+
+    fn create(&self, request: &ManageRequest) -> Result<(), Failure> {
+        let dir = self.dir_of(&request.name)?;
+        if dir.exists() || request.cluster_id == 0 {
+            return Err(Failure::configuration(
+                "a clone needs a name and a cluster id of its own",
+            ));
+        }
+        if self.list().len() >= CLONES_MAX {
+            return Err(Failure::configuration(format!(
+                "there are {CLONES_MAX} clones: remove one with `clone delete`"
+            )));
+        }
+        let (env, data) = (OsEnv::shared(), dir.join("data"));
+        let (flags, _reserved) = Flags::choose(self, request)?;
+        create_durably(env.as_ref(), &data).map_err(Failure::storage)?;
+        (self.seed)(request, &data, &flags.get("advertise-addr"))?;
+        let policy = self.data_dir.join(saved_policy::FILE);
+        if policy.exists() {
+            env.hard_link(&policy, &data.join(saved_policy::FILE))
+                .map_err(Failure::storage)?;
+        }
+        flags.save(&dir)
+    }
+}

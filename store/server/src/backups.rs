@@ -1,0 +1,225 @@
+//! `tinykv.backup.Backup`, and the schedule. The store that leads the first region coordinates backups, one at a time.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tinykv_backup::{Cluster, Error, Job, Place, Removal};
+use tinykv_node::security::Session;
+use tinykv_proto::backup::backup_server::Backup;
+use tinykv_proto::backup::{self as pb, Progress, StartRequest};
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupResult, BackupsRequest};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status};
+
+use crate::collect::leads_the_first;
+use crate::reporting::Reporting;
+use crate::service::Calls;
+
+/// How often placement is asked whether a backup is due.
+const SCHEDULE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A store works on one file for so much of its memory, and on at most four. Further calls wait.
+const MEMORY_PER_FILE: u64 = 256 << 20;
+
+/// The last backup, and how it ended.
+type Last = (Arc<Job>, Option<Result<(), Error>>);
+
+/// See the module.
+#[derive(Clone)]
+pub(crate) struct Backups {
+    calls: Calls,
+    reporting: Reporting,
+    cluster: Arc<Cluster>,
+    /// Its one permit belongs to the backup under way.
+    turn: Arc<Semaphore>,
+    files: Arc<Semaphore>,
+    last: Arc<Mutex<Option<Last>>>,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        calls: Calls,
+        reporting: Reporting,
+        cluster: Cluster,
+        memory: u64,
+    ) -> Backups {
+        let files = Arc::new(Semaphore::new(
+            (memory / MEMORY_PER_FILE).clamp(1, 4) as usize
+        ));
+        Backups {
+            calls,
+            reporting,
+            cluster: Arc::new(cluster),
+            turn: Arc::new(Semaphore::new(1)),
+            files,
+            last: Arc::default(),
+        }
+    }
+
+    /// Begins the backups that are due, until the store stops.
+    pub(crate) async fn follow_schedule(self) {
+        while tokio::time::timeout(SCHEDULE_INTERVAL, self.reporting.stop.requested())
+            .await
+            .is_err()
+        {
+            self.calls.expire_moments();
+            if leads_the_first(self.reporting.platform.as_ref())
+                && self.turn.available_permits() > 0
+                && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await
+                && let Some(schedule) = answer
+                    .status
+                    .filter(|it| it.is_due)
+                    .and_then(|it| it.schedule)
+                && let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned()
+            {
+                let request = StartRequest {
+                    url: schedule.url,
+                    is_one_moment: schedule.is_one_moment,
+                };
+                if let Err(error) = self
+                    .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))
+                    .await
+                {
+                    self.report(request.url, 0, Some(&error)).await;
+                }
+            }
+        }
+    }
+
+    async fn begin(
+        &self,
+        turn: OwnedSemaphorePermit,
+        request: &StartRequest,
+        keep: Option<NonZeroUsize>,
+    ) -> Result<Progress, Error> {
+        let job = Arc::new(Job::new(Arc::clone(&self.cluster), request).await?);
+        *self.last.lock() = Some((Arc::clone(&job), None));
+        let (this, progress) = (self.clone(), job.progress());
+        let task = async move {
+            let outcome = tokio::select! {
+                outcome = this.run(&job, keep) => outcome,
+                () = this.reporting.stop.requested() => return,
+            };
+            let mut last = this.last.lock();
+            *last = Some((job, Some(outcome)));
+            drop(turn);
+        };
+        self.reporting.platform.spawn("backup", Box::pin(task));
+        Ok(progress)
+    }
+
+    async fn run(&self, job: &Job, keep: Option<NonZeroUsize>) -> Result<(), Error> {
+        let (url, outcome) = (job.progress().url, job.run().await);
+        if let (Ok(()), Some(keep)) = (&outcome, keep)
+            && let Err(error) =
+                async { Place::open(&url)?.remove(&Removal::AllBut(keep)).await }.await
+        {
+            tracing::warn!("old backups stay until the next one: {error}");
+        }
+        self.report(url, job.time_ms(), outcome.as_ref().err())
+            .await;
+        outcome
+    }
+
+    async fn report(&self, url: String, at_ms: u64, error: Option<&Error>) {
+        match error {
+            None => tracing::info!(url, "a backup is whole"),
+            Some(error) => tracing::warn!(url, "a backup failed: {error}"),
+        }
+        let result = BackupResult {
+            url,
+            at_ms,
+            error: error.map(Error::to_string).unwrap_or_default(),
+        };
+        let request = BackupsRequest {
+            header: None,
+            change: Some(Change::Result(result)),
+        };
+        if let Err(error) = self.cluster.link().call_until_answered(request).await {
+            tracing::warn!("the end of a backup is not recorded: {error}");
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        let Some((job, outcome)) = self.last.lock().clone() else {
+            return Progress::default();
+        };
+        let is_over = outcome.is_some();
+        let error = outcome
+            .and_then(Result::err)
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        Progress {
+            is_over,
+            error,
+            ..job.progress()
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Backup for Backups {
+    async fn start(&self, request: Request<StartRequest>) -> Result<Response<Progress>, Status> {
+        let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
+            let Progress { url, regions, regions_done, .. } = self.progress();
+            Status::failed_precondition(format!("a backup to {url} is under way, at {regions_done} of {regions} regions: try again after it"))
+        })?;
+        let progress =
+            self.begin(turn, request.get_ref(), None)
+                .await
+                .map_err(|error| match error {
+                    Error::Refused(sentence) => Status::failed_precondition(sentence),
+                    Error::Unavailable(sentence) => Status::unavailable(sentence),
+                })?;
+        audit(&request, &format!("backup to {}", progress.url));
+        Ok(Response::new(progress))
+    }
+
+    async fn watch(&self, _: Request<pb::WatchRequest>) -> Result<Response<Progress>, Status> {
+        Ok(Response::new(self.progress()))
+    }
+
+    async fn export_region(
+        &self,
+        request: Request<pb::ExportRegionRequest>,
+    ) -> Result<Response<pb::ExportRegionResponse>, Status> {
+        let _file = self.files.acquire().await;
+        self.calls.serve(request).await
+    }
+
+    async fn restore_file(
+        &self,
+        request: Request<pb::RestoreFileRequest>,
+    ) -> Result<Response<pb::RestoreFileResponse>, Status> {
+        if let pb::RestoreFileRequest {
+            writes: true,
+            url,
+            file: Some(file),
+            ..
+        } = request.get_ref()
+        {
+            audit(&request, &format!("restore {url}/data/{}", file.sha256));
+        }
+        let _file = self.files.acquire().await;
+        self.calls.serve(request).await
+    }
+
+    async fn moment(
+        &self,
+        request: Request<pb::MomentRequest>,
+    ) -> Result<Response<pb::MomentResponse>, Status> {
+        self.calls
+            .moment(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+}
+
+fn audit<T>(request: &Request<T>, action: &str) {
+    if let Some(session) = request.extensions().get::<Session>() {
+        session.changed(action, None);
+    }
+}

@@ -1,0 +1,119 @@
+//! The data directory of a clone's store: hard links to the tables of a moment, and no log.
+//!
+//! The store keeps the regions that its parent led, each as their only peer. Their states stand in the file
+//! `INHERITED` until they are born, at its first start.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use tinykv_env::{Env, OsEnv};
+use tinykv_lsm::{Ingest, Lsm, LsmOptions, Snapshot};
+use tinykv_node::failure::Failure;
+use tinykv_node::identity::{DataDir, Role, damaged, read_checked, write_checked};
+use tinykv_proto::backup::ManageRequest;
+use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
+
+use crate::reporting::Reporting;
+use crate::service::Calls;
+use crate::space;
+
+const INHERITED: &str = "INHERITED";
+
+pub(crate) fn seed(
+    calls: &Calls,
+    parent: &Reporting,
+    request: &ManageRequest,
+    path: &Path,
+) -> Result<(), Failure> {
+    let (snapshot, regions) = calls
+        .captured(request.moment)
+        .ok_or_else(|| Failure::other("the snapshot is gone: try again"))?;
+    let env = OsEnv::shared();
+    let mut dir = DataDir::open(env.clone(), path, Role::Store)?;
+    dir.establish(request.cluster_id, parent.store.0)?;
+    dir.record()
+        .adopt(parent.told.cluster_version())
+        .map_err(Failure::storage)?;
+    let tree = dir.engine_dir().join("lsm");
+    parent
+        .platform
+        .lsm()
+        .checkpoint_at(&snapshot, &tree)
+        .map_err(Failure::storage)?;
+    let others = Ingest {
+        drop: outside(&regions),
+        ..Ingest::default()
+    };
+    Lsm::open(env.clone(), &tree, LsmOptions::default())
+        .and_then(|copy| copy.ingest(&others))
+        .map_err(Failure::storage)?;
+    let states = regions
+        .into_iter()
+        .map(|region| Ok(inherit(&snapshot, region, parent.store)?.encode().to_vec()));
+    let text = serde_json::to_string(&states.collect::<Result<Vec<_>, Failure>>()?)
+        .map_err(Failure::other)?;
+    write_checked(env.as_ref(), path, INHERITED, &text).map_err(Failure::storage)
+}
+
+/// The peers that a clone has yet to bring to life.
+pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Failure> {
+    let birth = |state: Vec<u8>| {
+        let state = RegionState::decode(&Bytes::from(state)).ok()?;
+        Some(Birth {
+            peer: *state.region.peers.first()?,
+            state,
+        })
+    };
+    let births = |text: String| {
+        serde_json::from_str::<Vec<_>>(&text)
+            .ok()?
+            .into_iter()
+            .map(birth)
+            .collect::<Option<_>>()
+    };
+    read_checked(env, dir, INHERITED)?
+        .map(|text| births(text).ok_or_else(|| damaged(&dir.join(INHERITED))))
+        .transpose()
+}
+
+/// To be called once the births are durable.
+pub(crate) fn forget_births(env: &dyn Env, dir: &Path) -> std::io::Result<()> {
+    env.remove_file(&dir.join(INHERITED))?;
+    env.sync_dir(dir)
+}
+
+fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<RegionState, Failure> {
+    let stored = snapshot
+        .get(&space::region_state_key(region.id))
+        .map_err(Failure::storage)?;
+    let state = stored
+        .map(|it| RegionState::decode(&it))
+        .transpose()
+        .map_err(Failure::storage)?;
+    let own = region
+        .peer_on(store)
+        .ok_or_else(|| Failure::other("a region has moved: try again"))?;
+    let region = Region {
+        peers: vec![Peer::voter(own.id, store)],
+        ..region
+    };
+    Ok(RegionState::new(
+        region,
+        true,
+        state.unwrap_or_default().machine,
+    ))
+}
+
+/// All engine keys that are no data of these regions.
+fn outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
+    let mut borders = vec![Bytes::from_static(&[0]), Bytes::from_static(&[u8::MAX])];
+    borders.extend(
+        regions
+            .iter()
+            .flat_map(space::ranges)
+            .flat_map(|range| [range.start, range.end]),
+    );
+    borders.sort();
+    let gaps = borders.chunks_exact(2).filter(|gap| gap[0] < gap[1]);
+    gaps.map(|gap| (gap[0].clone(), gap[1].clone())).collect()
+}

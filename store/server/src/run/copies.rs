@@ -1,0 +1,53 @@
+//! The services that copy a store's data: backups and clones.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tinykv_backup::Cluster;
+use tinykv_client::Credentials;
+use tinykv_client::placement::Link;
+use tinykv_node::clones::{Clones, Parent};
+use tinykv_proto::backup::backup_server::BackupServer;
+use tonic::service::Routes;
+
+use crate::backups::Backups;
+use crate::cloning;
+use crate::config::Settings;
+use crate::reporting::Reporting;
+use crate::service::Calls;
+
+/// How long a backup waits for placement.
+const CALL_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Starts the schedule of backups. Returns both services together with those for clients.
+pub(super) fn routes(
+    calls: &Calls,
+    reporting: &Reporting,
+    settings: &Settings,
+    (addr, credentials, memory): (SocketAddr, &Credentials, u64),
+) -> Routes {
+    let link = Link::new_with(
+        &super::members(settings),
+        CALL_TIME_MAX,
+        credentials.clone(),
+    );
+    let backups = Backups::new(calls.clone(), reporting.clone(), Cluster::new(link), memory);
+    reporting.platform.spawn(
+        "backup schedule",
+        Box::pin(backups.clone().follow_schedule()),
+    );
+    let (cloned, reporting) = (calls.clone(), reporting.clone());
+    let parent = Parent {
+        data_dir: settings.data_dir.clone(),
+        addr,
+        advertised: settings.advertised(addr),
+        resp_addr: settings.resp_addr,
+        security: settings.common.security.clone(),
+        memory,
+        seed: Box::new(move |request, path, _| cloning::seed(&cloned, &reporting, request, path)),
+    };
+    calls
+        .routes()
+        .add_service(BackupServer::new(backups))
+        .add_service(Clones::server(parent))
+}

@@ -1,0 +1,147 @@
+//! Writes the files of a region, at a pace that leaves the processors to the clients.
+
+use std::mem::take;
+use std::time::Duration;
+
+use tinykv_backup::file::Writer;
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::{ExportRegionRequest, ExportRegionResponse, Family, Part};
+use tinykv_transaction::Timestamp;
+
+use super::pairs::Pairs;
+use super::source::Source;
+use crate::platform::Platform;
+use crate::service::call::{Call, Destination};
+use crate::service::{Calls, Failed};
+use crate::space;
+
+/// How long the snapshot of a region may take, with its locks.
+const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A backup takes one part in so many of a busy store's processors.
+const SHARE: f64 = 40.0;
+
+/// A store that has applied so many writes in this second or the last one is busy.
+const BUSY_WRITES: u64 = 100;
+
+impl Call for ExportRegionRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<ExportRegionResponse, Failed> {
+        let to = Destination::new(
+            self.context.as_ref(),
+            "",
+            deadline.min(calls.deadline(SOURCE_TIME_MAX)),
+        )?;
+        let source = match self.moment {
+            0 => calls.source(&to, Timestamp(self.timestamp)).await?,
+            moment => {
+                calls
+                    .captured_source(moment, to.target.region, self.committed.clone())
+                    .await?
+            }
+        };
+        match source.stamp.is_some() && source.stamp == self.previous {
+            true => Ok(ExportRegionResponse::default()),
+            false => calls.export(&self, source).await,
+        }
+    }
+}
+
+impl Calls {
+    async fn export(
+        &self,
+        request: &ExportRegionRequest,
+        source: Source,
+    ) -> Result<ExportRegionResponse, Failed> {
+        let platform = self.shared.platform.as_ref();
+        let place = platform.backup_place(&request.url)?;
+        place.check_claimed().await?;
+        let bounds = space::bounds(&source.region)
+            .intersection(&Bounds::new(&request.start_key, &request.end_key));
+        let (start_key, end_key) = (bounds.start.to_vec().into(), bounds.end.to_vec().into());
+        let mut part = Part {
+            start_key,
+            end_key,
+            stamp: source.stamp,
+            files: Vec::new(),
+        };
+        let (mut written_bytes, mut pace, version) =
+            (0, Pace::new(platform), Timestamp(request.timestamp));
+        for family in [Family::Raw, Family::KeyspaceRaw, Family::Transactional] {
+            let (source, start, end) =
+                (source.clone(), part.start_key.clone(), part.end_key.clone());
+            let pairs = self.on_pool(move || {
+                Ok(Pairs::new(
+                    source,
+                    &Bounds::new(&start, &end),
+                    family,
+                    version,
+                )?)
+            });
+            let (Some(mut pairs), mut writer) = (pairs.await?, Writer::default()) else {
+                continue;
+            };
+            while !pairs.is_over() {
+                let begun = platform.now();
+                let turn = move || {
+                    pairs.turn(&mut writer)?;
+                    let full = (writer.is_full() || pairs.is_over()).then(|| take(&mut writer));
+                    Ok((pairs, writer, full.and_then(|it| it.finish(family))))
+                };
+                let finished;
+                (pairs, writer, finished) = self.on_pool(turn).await?;
+                pace.rest(platform.now().saturating_sub(begun)).await;
+                if let Some((file, contents)) = finished {
+                    written_bytes += place.write_file(&file, contents).await?;
+                    part.files.push(file);
+                }
+            }
+            part.stamp.take_if(|_| pairs.has_later);
+        }
+        Ok(ExportRegionResponse {
+            part: Some(part),
+            written_bytes,
+            ..ExportRegionResponse::default()
+        })
+    }
+}
+
+/// Rests between the turns of an export while the store is busy.
+struct Pace<'a> {
+    platform: &'a dyn Platform,
+    /// The engine's sequence at the beginning of the last second and of this one.
+    sequences: [u64; 2],
+    second_begun: Duration,
+    /// Time of rest for each unit of work.
+    factor: f64,
+}
+
+impl Pace<'_> {
+    fn new(platform: &dyn Platform) -> Pace<'_> {
+        Pace {
+            platform,
+            sequences: [platform.lsm().snapshot().sequence().0; 2],
+            second_begun: platform.env().now(),
+            factor: (SHARE / platform.processors() as f64 - 1.0).max(0.0),
+        }
+    }
+
+    async fn rest(&mut self, worked: Duration) {
+        const SECOND: Duration = Duration::from_secs(1);
+        let (now, sequence) = (
+            self.platform.env().now(),
+            self.platform.lsm().snapshot().sequence().0,
+        );
+        if now >= self.second_begun + SECOND {
+            (self.sequences, self.second_begun) = ([self.sequences[1], sequence], now);
+        }
+        if sequence >= self.sequences[0] + BUSY_WRITES {
+            self.platform
+                .sleep(worked.mul_f64(self.factor).min(SECOND))
+                .await;
+        }
+    }
+}

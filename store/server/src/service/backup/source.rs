@@ -1,0 +1,214 @@
+//! The snapshot of a region that a backup reads, with the fates of the transactions that have locks in it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{OriginId, Snapshot};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::backup::Stamp;
+use tinykv_proto::kvrpcpb as pb;
+use tinykv_replica::{Region, read_pairs};
+use tinykv_transaction::record::{Lock, Newest, Version};
+use tinykv_transaction::{Reader, Seen, Timestamp};
+
+use crate::checks::RegionError;
+use crate::commits::Wanted;
+use crate::platform::{RegionAnswer, RegionCall};
+use crate::raw::read::{Depth, Unanswered, View};
+use crate::service::call::Destination;
+use crate::service::read::First;
+use crate::service::{Calls, Failed};
+use crate::space::{self, Space};
+use crate::value::{PlacementTime, ValueError};
+use crate::versions::KeyRange;
+
+const LOCK_WAIT: Duration = Duration::from_millis(20);
+
+pub(super) const LOCKED: RegionError = RegionError::Busy {
+    reason: "a transaction has locked a key; see `tinykv-ctl txn locks`",
+    wait: LOCK_WAIT,
+};
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub(super) snapshot: Snapshot,
+    pub(super) region: Region,
+    /// The state in the snapshot, if that is known and decides the contents alone.
+    pub(super) stamp: Option<Stamp>,
+    /// By engine key: the records that committed transactions have yet to write (`None`: to remove).
+    pub(super) pending: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl Source {
+    pub(super) fn view(&self) -> View<'_> {
+        View {
+            snapshot: &self.snapshot,
+            region: &self.region,
+            now: PlacementTime(0),
+            depth: Depth::Disk,
+            may_have_locks: false,
+        }
+    }
+
+    /// All records of a kind, by their users' keys.
+    pub(super) fn records<T, E: Into<ValueError>>(
+        &self,
+        kind: Kind,
+        decode: fn(&Bytes) -> Result<T, E>,
+    ) -> Result<Vec<(Bytes, T)>, Unanswered> {
+        let Some(range) = engine::region_range(kind, &space::bounds(&self.region)) else {
+            return Ok(Vec::new());
+        };
+        let pairs = read_pairs(&self.snapshot, &space::key_range(range))?.into_iter();
+        pairs
+            .map(|(key, record)| Ok((key.slice(1..), decode(&record).map_err(Into::into)?)))
+            .collect()
+    }
+}
+
+impl Calls {
+    /// A new snapshot in which no raw key is locked.
+    pub(super) async fn source(
+        &self,
+        to: &Destination,
+        version: Timestamp,
+    ) -> Result<Source, Failed> {
+        self.await_commits(to, version, &Wanted::Range(KeyRange::ALL))
+            .await?;
+        let before = self.stamp(to)?;
+        let take = |view: &View<'_>| {
+            if let Some(range) = Space::Plain.clamp(view.region, &[], &[]) {
+                view.check_unlocked(&range)?;
+            }
+            Ok((view.snapshot.clone(), view.region.clone()))
+        };
+        let (snapshot, region) = self
+            .read(
+                &to.target,
+                to.deadline,
+                First::Disk,
+                |_| Ok(()),
+                take,
+                |_, _| {},
+            )
+            .await?;
+        let stamp = (self.stamp(to)? == before).then_some(before);
+        self.settle(
+            to,
+            Source {
+                snapshot,
+                region,
+                stamp,
+                pending: BTreeMap::new(),
+            },
+            version,
+        )
+        .await
+    }
+
+    pub(super) fn stamp(&self, to: &Destination) -> Result<Stamp, RegionError> {
+        let region_id = to.target.region.0;
+        Ok(Stamp {
+            region_id,
+            term: self.check_here(&to.target)?.view().term.0,
+            applied_index: self.shared.platform.lsm().applied(OriginId(region_id)),
+        })
+    }
+
+    /// Finds the locks whose transactions are committed at `version`.
+    pub(super) async fn settle(
+        &self,
+        to: &Destination,
+        mut source: Source,
+        version: Timestamp,
+    ) -> Result<Source, Failed> {
+        let same = source.clone();
+        let locks = self.on_pool(move || {
+            same.view().check_version(version)?;
+            Ok(same.records(Kind::Lock, Lock::decode)?)
+        });
+        let (reader, mut commits) = (
+            Reader {
+                version,
+                ..Reader::default()
+            },
+            BTreeMap::new(),
+        );
+        for (key, lock) in locks.await? {
+            source.stamp = None;
+            let (Seen::Locked(_), Some(change)) = (
+                reader.see(&key, Some(&lock), &Newest::default()),
+                lock.intent.change(),
+            ) else {
+                continue;
+            };
+            let commit = match commits.get(&lock.start) {
+                Some(commit) => *commit,
+                None => self.commit_of(to, &lock, version).await?,
+            };
+            commits.insert(lock.start, commit);
+            if let Some(commit) =
+                commit.filter(|it| *it <= version && !planted(Mutant::BackupOverlooksLock))
+            {
+                crate::probe::hit("backup_read_through_a_lock");
+                let version = Some(Version {
+                    commit,
+                    start: lock.start,
+                    change: change.clone(),
+                });
+                source.pending.insert(
+                    engine::newest(&key).into(),
+                    Some(
+                        Newest {
+                            version,
+                            ..Newest::default()
+                        }
+                        .encode(),
+                    ),
+                );
+            }
+        }
+        Ok(source)
+    }
+
+    /// When the transaction of a lock was committed; `None`: never, or later than a reader at `version` that is not zero.
+    pub(super) async fn commit_of(
+        &self,
+        to: &Destination,
+        lock: &Lock,
+        version: Timestamp,
+    ) -> Result<Option<Timestamp>, Failed> {
+        let platform = &self.shared.platform;
+        while platform.now() < to.deadline {
+            let now = self.draw(to).await?;
+            let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
+                primary_key: lock.primary.clone(),
+                lock_ts: lock.start.0,
+                caller_start_ts: version.0,
+                current_ts: now.0,
+                rollback_if_not_exist: lock.is_expired(now),
+                ..pb::CheckTxnStatusRequest::default()
+            });
+            let Some(RegionAnswer::CheckTxnStatus(status)) = platform
+                .call_leader(lock.primary.clone(), call, to.deadline)
+                .await
+            else {
+                break;
+            };
+            // It may have been committed; a newer snapshot will say.
+            if status.forgotten {
+                break;
+            }
+            let is_later =
+                version != Timestamp::ZERO && status.action() == pb::Action::MinCommitTsPushed;
+            if status.error.is_none() && (status.lock_ttl == 0 || is_later) {
+                return Ok((status.commit_version > 0).then_some(Timestamp(status.commit_version)));
+            }
+            platform.sleep(LOCK_WAIT).await;
+        }
+        Err(LOCKED.into())
+    }
+}

@@ -1,0 +1,19 @@
+# For `promtool test rules`: the alerts that depend on the time. It begins at 0.
+rule_files: [../deploy/prometheus/tinykv.rules.yml]
+evaluation_interval: 1h
+tests:
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x240 }
+      - { series: tinykv_backup_interval_seconds, values: 21600+0x240 }
+      - { series: tinykv_backup_completed_timestamp_seconds, values: 1+0x240 }
+      - { series: tinykv_backup_verified_timestamp_seconds, values: 1+0x240 }
+      - { series: tinykv_certificate_expiry_timestamp_seconds, values: 3000000+0x240 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 11h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9d
+        exp_samples:
+          - { labels: '{alertname="TinykvBackupOverdue"}', value: 1 }
+          - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }
+          - { labels: '{alertname="TinykvCertificateExpires"}', value: 1 }

@@ -1,0 +1,54 @@
+//! Each mistake gets a sentence, and nothing is restored.
+
+use std::fs;
+
+use super::{cluster, files, fill};
+
+#[tokio::test]
+async fn wrong_places_and_damaged_backups_are_refused() {
+    let (cluster, other) = (cluster(1).await, cluster(1).await);
+    fill(&cluster, 1).await;
+    cluster.refused("backup create .", "which is no backup");
+    cluster.refused("backup create store-1.log/b", "check the path");
+    cluster.refused("backup create ftp://b", "give a directory, s3://");
+    cluster.refused(
+        "backup schedule s3://b?secret=x --every 1h",
+        "takes no credentials",
+    );
+    cluster.refused("restore nowhere", "nowhere/TINYKV is missing");
+    let url = cluster.json("backup create b --wait")["url"].clone();
+    other.refused(
+        &format!("backup create {}", url.as_str().expect("a URL")),
+        "backups of another cluster",
+    );
+    cluster.refused("restore b yesterday", "has no backup `yesterday`");
+    cluster.refused("restore b --prefix k12x", "begins with `k12x`");
+    cluster.refused("restore b --prefix k123 --to=", "the key is empty");
+
+    let file = files(&cluster, "b/data").remove(4);
+    let mut contents = fs::read(&file).expect("read");
+    contents[1_000] ^= 1;
+    fs::write(&file, contents).expect("written");
+    for line in ["restore b --to new/", "backup verify b"] {
+        cluster.refused(line, &format!("{} is damaged", file.display()));
+    }
+    fs::remove_file(&file).expect("removed");
+    cluster.refused(
+        "restore b --to new/",
+        &format!("{} is missing", file.display()),
+    );
+    assert_eq!(cluster.json("count --prefix new/")["count"], 0);
+    cluster.json("backup create b --wait");
+    assert_eq!(cluster.json("restore b --dry-run")["equal"], 500);
+
+    let manifest = files(&cluster, "b/backups").remove(1);
+    for (contents, sentence) in [
+        ("tinykv backup 2\n", "use a newer release"),
+        ("", "is damaged"),
+    ] {
+        fs::write(&manifest, contents).expect("written");
+        cluster.refused("restore b", sentence);
+        cluster.refused("backup keep b --last 1 --yes", sentence);
+    }
+    assert_eq!(files(&cluster, "b/data").len(), 5);
+}

@@ -1,0 +1,89 @@
+//! Killed processes and a full disk leave a whole backup or none, and the next try continues (B1).
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use tinykv_tests::cluster::{Cluster, scenario};
+
+use super::{cluster, files, fill};
+
+#[tokio::test]
+async fn each_process_is_killed_during_a_backup() {
+    let mut cluster = cluster(3).await;
+    for (node, seed) in cluster.nodes().into_iter().zip(1..) {
+        fill(&cluster, seed).await;
+        cluster.json("backup create b");
+        cluster.kill(node).expect("killed");
+        cluster.start(node).expect("started");
+        scenario::wait(&mut cluster).await.expect("whole again");
+        // It is refused while the first one goes on.
+        cluster.until(&["backup", "create", "b", "--wait"], |_| true);
+        assert_eq!(cluster.json("restore b --dry-run")["equal"], 500);
+    }
+    assert_all_whole(&cluster, "b");
+}
+
+pub(super) fn assert_all_whole(cluster: &Cluster, url: &str) {
+    for backup in cluster
+        .json(&format!("backup list {url}"))
+        .as_array()
+        .expect("a list")
+    {
+        let id = backup["id"].as_str().expect("an id");
+        assert_eq!(
+            cluster.json(&format!("restore {url} {id} --dry-run"))["keys"],
+            500
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_full_target_gets_no_manifest_and_keeps_its_files() {
+    let cluster = cluster(1).await;
+    let disk = Disk(cluster.log_dir().join("b"));
+    std::fs::create_dir(&disk.0).expect("made");
+    if !disk.mount("size=1m") {
+        return println!("SKIPPED: a full target needs root, to mount a small disk");
+    }
+    fill(&cluster, 1).await;
+    cluster.refused("backup create b --wait", "No space left");
+    cluster.refused("restore b", "holds no whole backup");
+    assert!(
+        cluster.json("backup schedule")["error"]
+            .to_string()
+            .contains("No space left")
+    );
+    let inodes = || {
+        files(&cluster, "b/data")
+            .iter()
+            .map(|it| it.metadata().expect("there").ino())
+            .collect::<Vec<_>>()
+    };
+    let before = inodes();
+    assert!(disk.mount("remount,size=8m"));
+    assert_eq!(
+        cluster.json("backup create b --wait")["regions_unchanged"],
+        2
+    );
+    assert_eq!(inodes().iter().filter(|it| before.contains(it)).count(), 2);
+    assert_all_whole(&cluster, "b");
+}
+
+struct Disk(PathBuf);
+
+impl Disk {
+    fn mount(&self, options: &str) -> bool {
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
+            .arg(&self.0)
+            .output();
+        mounted.is_ok_and(|it| it.status.success())
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _may_not_be_mounted = Command::new("umount").arg("--lazy").arg(&self.0).output();
+    }
+}

@@ -1,0 +1,145 @@
+//! Backups with `--one-moment` and clones show one moment of a cluster that is being written (B3).
+
+use tinykv_client::{RawClient, TransactionClient, TransactionOptions, WriteBatch};
+use tinykv_tests::cluster::Cluster;
+use tokio::task::JoinSet;
+
+use super::{PATIENCE, client, cluster, files, fill};
+
+/// Each writer counts up in five regions: one key after the other, in one batch, or in one transaction.
+async fn write(cluster: &Cluster) -> JoinSet<()> {
+    let mut writers = JoinSet::new();
+    let (one, other) = (client(&cluster.placements()), client(&cluster.placements()));
+    let transactions = connect(&cluster.placements()).await;
+    writers.spawn(async move {
+        for count in 1..u64::MAX {
+            for key in keys("", "chain") {
+                // A late copy of the call changes nothing.
+                let before = (count > 1).then(|| (count - 1).to_string().into());
+                while one
+                    .compare_and_swap(key.clone(), before.clone(), count.to_string())
+                    .await
+                    .is_err()
+                {}
+            }
+        }
+    });
+    writers.spawn(async move {
+        for count in 1..u64::MAX {
+            let batch = keys("", "batch").fold(WriteBatch::new(), |batch, key| {
+                batch.put(key, count.to_string())
+            });
+            let _whole_or_not = other.write(batch).await;
+        }
+    });
+    writers.spawn(async move {
+        for count in 1..u64::MAX {
+            let transaction = transactions.begin().await.expect("begun");
+            keys("", "txn").for_each(|key| transaction.put(key, count.to_string()));
+            let _whole_or_not = transaction.commit().await;
+        }
+    });
+    cluster.until(&["get", "k4/chain", "k4/batch"], |_| true);
+    cluster.until(&["txn", "get", "k4/txn"], |_| true);
+    writers
+}
+
+async fn assert_one_moment(placements: &[String], prefix: &str) {
+    let raw = client(placements);
+    let (chain, batch) = (
+        counts(&raw, prefix, "chain").await,
+        counts(&raw, prefix, "batch").await,
+    );
+    assert!(
+        chain.iter().rev().is_sorted() && chain[0] <= chain[4] + 1,
+        "{chain:?}"
+    );
+    assert_eq!(batch, [batch[0]; 5]);
+    let snapshot = connect(placements)
+        .await
+        .snapshot()
+        .await
+        .expect("a snapshot");
+    let first = snapshot
+        .get(format!("{prefix}k0/txn"))
+        .await
+        .expect("read")
+        .expect("there");
+    for key in keys(prefix, "txn") {
+        assert_eq!(
+            snapshot.get(key).await.expect("read").as_ref(),
+            Some(&first)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_backup_of_one_moment() {
+    let cluster = cluster(3).await;
+    let _writers = write(&cluster).await;
+    for round in 0..12 {
+        let pause_us = cluster.json("backup create b --one-moment --wait")["pause_us"].as_u64();
+        assert!((Some(1)..Some(100_000)).contains(&pause_us), "{pause_us:?}");
+        cluster.json(&format!("restore b --prefix k --to {round}/k"));
+        assert_one_moment(&cluster.placements(), &format!("{round}/")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_clone_begins_at_one_moment_and_goes_its_own_way() {
+    let cluster = cluster(3).await;
+    fill(&cluster, 1).await;
+    let mut writers = write(&cluster).await;
+    let made = cluster.json("clone create trial");
+    writers.shutdown().await;
+    let address = [made["placement"].as_str().expect("an address").to_owned()];
+    let (original, clone) = (client(&cluster.placements()), client(&address));
+    assert_one_moment(&address, "").await;
+    assert_eq!(
+        clone.checksum("k100", "k2").await.expect("read"),
+        original.checksum("k100", "k2").await.expect("read")
+    );
+    cluster.until(&["status"], |status| {
+        !status.contains(&made["cluster_id"].to_string())
+    });
+
+    clone.put("only", "in the clone").await.expect("written");
+    cluster.json("del --prefix k1 --yes");
+    cluster.json("clone stop trial");
+    assert!(cluster.json("clone list")[0]["process"].is_null());
+    cluster.json("clone start trial");
+    assert!(
+        clone.get("only").await.expect("read").is_some()
+            && original.get("only").await.expect("read").is_none()
+    );
+    assert_eq!(clone.count("k100", "k2").await.expect("read"), 100);
+
+    cluster.refused("clone create trial", "there is a clone `trial`");
+    cluster.refused("clone create ../up", "the name of a clone has");
+    cluster.refused(
+        "clone create far --port-offset 65000",
+        "another --port-offset",
+    );
+    cluster.json("clone delete trial --yes");
+    assert_eq!(cluster.json("clone list").to_string(), "[]");
+    assert!(files(&cluster, "store-1/clones").is_empty());
+}
+
+fn keys(prefix: &str, name: &str) -> impl Iterator<Item = String> {
+    (0..5).map(move |region| format!("{prefix}k{region}/{name}"))
+}
+
+async fn counts(client: &RawClient, prefix: &str, name: &str) -> Vec<u64> {
+    let mut counts = Vec::new();
+    for key in keys(prefix, name) {
+        let value = client.get(key).await.expect("read").expect("there");
+        counts.push(String::from_utf8_lossy(&value).parse().expect("a number"));
+    }
+    counts
+}
+
+async fn connect(placements: &[String]) -> TransactionClient {
+    TransactionClient::connect(placements, TransactionOptions::default().deadline(PATIENCE))
+        .await
+        .expect("connected")
+}

@@ -1,0 +1,97 @@
+//! Backups in a real S3 server: MinIO, named by `TINYKV_TEST_MINIO`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tinykv_tests::cluster::{free_ports, http};
+use tokio::process::{Child, Command};
+use tokio::time::{interval, timeout};
+
+use super::faults::assert_all_whole;
+use super::{PATIENCE, cluster, fill};
+
+const URL: &str = "s3://bucket/nightly";
+const SECRET: &str = "a-secret-for-this-test";
+
+#[tokio::test]
+async fn a_bucket_that_refuses_goes_away_and_comes_back() {
+    let Ok(program) = std::env::var("TINYKV_TEST_MINIO") else {
+        return println!("SKIPPED: backups to S3: TINYKV_TEST_MINIO names no program");
+    };
+    let (cluster, address) = (
+        cluster(1).await,
+        format!("127.0.0.1:{}", free_ports(1).expect("a port")[0]),
+    );
+    let mut server = minio(&program, cluster.log_dir(), &address).await;
+    let set_credentials = |key: &str, secret: &str| {
+        let lines = format!(
+            "AWS_ENDPOINT_URL=http://{address}\r\nexport AWS_ACCESS_KEY_ID={key}\nAWS_SECRET_ACCESS_KEY='{secret}'\n"
+        );
+        fs::write(cluster.log_dir().join("credentials"), lines).expect("written");
+    };
+    let create = format!("backup create {URL} --wait");
+    fill(&cluster, 1).await;
+    set_credentials("tester", "wrong");
+    cluster.refused(&create, "check the credentials");
+    set_credentials("tester", SECRET);
+    cluster.refused("backup create s3://no-bucket", "bucket does not exist");
+    cluster.json(&create);
+    assert_eq!(cluster.json(&create)["written_bytes"], 0);
+    assert_eq!(cluster.json(&format!("backup verify {URL}"))["keys"], 500);
+    fill(&cluster, 2).await;
+    cluster.json(&create);
+    assert_eq!(
+        cluster.json(&format!("backup keep {URL} --last 1 --yes"))["files"],
+        5
+    );
+
+    fill(&cluster, 3).await;
+    cluster.json(&format!("backup create {URL}"));
+    server.kill().await.expect("killed");
+    cluster.refused(&format!("backup list {URL}"), "Connection refused");
+    let _server = minio(&program, cluster.log_dir(), &address).await;
+    cluster.until(&["backup", "create", URL, "--wait"], |_| true);
+    assert_eq!(
+        cluster.json(&format!("restore {URL} --dry-run"))["equal"],
+        500
+    );
+    assert_all_whole(&cluster, URL);
+    assert!(!cluster.logs().contains(SECRET));
+}
+
+async fn minio(program: &str, dir: &Path, address: &str) -> Child {
+    fs::create_dir_all(dir.join("minio/bucket")).expect("made");
+    let server = Command::new(program)
+        .args([
+            "server",
+            "--quiet",
+            "--certs-dir",
+            "minio-certs",
+            "--address",
+            address,
+            "minio",
+        ])
+        .current_dir(dir)
+        .env("HOME", dir)
+        .envs([
+            ("MINIO_ROOT_USER", "tester"),
+            ("MINIO_ROOT_PASSWORD", SECRET),
+        ])
+        .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn();
+    let (server, mut look) = (
+        server.expect("it starts"),
+        interval(Duration::from_millis(50)),
+    );
+    let ready = async {
+        while http::get(address, "/minio/health/cluster").await.is_err() {
+            look.tick().await;
+        }
+    };
+    timeout(PATIENCE, ready).await.expect("it gets ready");
+    server
+}
