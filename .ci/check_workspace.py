@@ -17,6 +17,7 @@ EDGES = {
     "tinykv-sync": set(),
     "tinykv-raft": set(),
     "tinykv-proto": set(),
+    "tinykv-checker": set(),
     "tinykv-tls": set(),
     "tinykv-access": {"keys"},
     "tinykv-lsm": {"env", "sync"},
@@ -33,7 +34,7 @@ BELOW_NODE = {"node"} | EDGES["tinykv-node"]
 EDGES["tinykv-redis"] = {"client", "command", "keys", "node", "env", "tls", "access"}
 EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction", "backup"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
-EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup"}
+EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup", "checker"}
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()

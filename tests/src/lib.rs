@@ -3,7 +3,7 @@
 #[cfg(feature = "mutants")]
 pub mod bank;
 pub mod chaos;
-pub mod checker;
+pub use tinykv_checker as checker;
 pub mod cluster;
 #[cfg(feature = "compare")]
 pub mod compare;

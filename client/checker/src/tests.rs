@@ -270,7 +270,7 @@ fn a_history_is_json_lines() {
 /// Every file of a folder of histories, by its name.
 fn histories(folder: &str) -> Vec<(String, Vec<Operation>)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("src/checker/histories")
+        .join("histories")
         .join(folder);
     let files = std::fs::read_dir(folder).expect("the folder is part of the repository");
     let read = |file: std::io::Result<DirEntry>| {
