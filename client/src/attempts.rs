@@ -24,6 +24,8 @@ pub struct AttemptLog {
     entries: Vec<Attempt>,
     /// How many attempts were made.
     made: usize,
+    /// See [`AttemptLog::request_id`].
+    pub(crate) request_id: Option<u64>,
 }
 
 /// One attempt or look-up and how it ended, or several that were all alike.
@@ -67,7 +69,13 @@ impl AttemptLog {
             limit,
             entries: Vec::new(),
             made: 0,
+            request_id: None,
         }
+    }
+
+    /// The id of the call in the logs and traces of stores, which print it in hexadecimal.
+    pub fn request_id(&self) -> Option<u64> {
+        self.request_id
     }
 
     /// Adds an attempt that began and ended at these times.
@@ -135,7 +143,8 @@ impl fmt::Display for AttemptLog {
             }
             write!(f, "\n  {attempt}")?;
         }
-        Ok(())
+        self.request_id
+            .map_or(Ok(()), |id| write!(f, "\n  request {id:016x}"))
     }
 }
 

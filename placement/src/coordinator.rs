@@ -17,9 +17,11 @@
 
 mod drains;
 mod history;
+mod refusals;
 mod scatters;
 mod tombstones;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tinykv_raft::GroupId;
@@ -34,6 +36,7 @@ use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
 
 pub use drains::Pace;
 pub use history::{CancelRefusal, Found, Which};
+pub(crate) use refusals::Refused;
 pub use scatters::Scattering;
 pub use tombstones::{Collected, Remains};
 
@@ -52,6 +55,7 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Coordinator {
     view: ClusterView,
     history: History,
+    refusals: VecDeque<Refused>,
     drains: Drains,
     tombstones: Tombstones,
     /// Something happened that a new plan should look at.
@@ -75,6 +79,7 @@ impl Coordinator {
         Coordinator {
             view: ClusterView::new(state, now),
             history: History::default(),
+            refusals: VecDeque::new(),
             drains: Drains::default(),
             tombstones: Tombstones::default(),
             replan: true,
@@ -294,7 +299,18 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> Result<Option<Order>, ManualRefusal> {
-        let decision = decide(&self.view, settings, region, request, now)?;
+        let decision =
+            decide(&self.view, settings, region, request, now).inspect_err(|refusal| {
+                let (kind, stores) = match *request {
+                    Manual::Split { .. } => ("split", Vec::new()),
+                    Manual::Merge { .. } => ("merge", Vec::new()),
+                    Manual::TransferLeader { to } => ("transfer-leader", vec![to]),
+                    Manual::AddPeer { to } => ("add-replica", vec![to]),
+                    Manual::RemovePeer { from } => ("remove-peer", vec![from]),
+                    Manual::MovePeer { from, to } => ("replace-replica", vec![from, to]),
+                };
+                self.refuse(kind, (Some(region), stores), refusal.to_string(), now);
+            })?;
         Ok(self.admit(decision, ids, settings, now))
     }
 

@@ -129,7 +129,7 @@ impl Leadership {
     }
 
     /// Makes a change on behalf of others than the leader loop, which may have to look at it.
-    fn change<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
         let mut coordinator = self.coordinator.write();
         let changed = change(&mut coordinator);
         let wants_plan = coordinator.wants_plan();

@@ -6,13 +6,13 @@
 //! Pure, without clock or I/O: [`state`] (what the group replicates), [`view`] (what its leader
 //! hears), [`schedule`] (what it decides), [`coordinator`] (what it makes of heartbeats, operators by hand and
 //! time), [`timestamps`] and [`ids`] (what it hands out), [`deadlocks`] (which transactions wait for each other), [`readiness`] (who knows a newer cluster
-//! version), [`convert`] (all that as messages).
+//! version), [`convert`] (all that as messages), [`problems`] (what is wrong), `monitor` (the last hour).
 //!
 //! A member is the [`core`]: `leader_loop` begins and ends leaderships, plans, and hands things out;
 //! `registration`, `known_members` and `member_clients` are how members know each other, `membership` and
 //! `joining` how they come and go; `service` answers calls. All of it runs on a `platform`.
 //!
-//! Around it: [`machine`] puts the state under the replication driver; `pages` is HTTP; [`config`] and
+//! Around it: [`machine`] puts the state under the replication driver; `pages` is HTTP with the dashboard; [`config`] and
 //! [`process`] make a process of it.
 //!
 //! # Invariants
@@ -35,6 +35,7 @@ pub mod deadlocks;
 pub mod ids;
 pub mod machine;
 pub mod membership;
+pub mod problems;
 pub mod process;
 pub mod readiness;
 pub mod schedule;
@@ -49,6 +50,7 @@ mod known_members;
 mod leader_loop;
 mod leadership;
 mod member_clients;
+mod monitor;
 mod pages;
 mod platform;
 mod registration;

@@ -1,32 +1,40 @@
-//! HTTP on the same port: `/health`, `/metrics`, `/pd/api/v1/regions`.
+//! HTTP on the same port: `/health`, `/metrics`, `/dashboard`, `/pd/api/v1/regions`.
+
+mod dashboard;
+mod regions;
 
 use std::sync::Arc;
 
-use axum::extract::State as Extract;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::Router;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use serde::Serialize;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::metrics;
 use tinykv_node::pages::{self, Health};
+use tinykv_node::process::Stop;
 use tinykv_node::server::Listener;
 use tinykv_node::spawn::Fatal;
-use tinykv_replica::Region;
+use tinykv_tls::Credentials;
 
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
-use crate::service::{count_complete, count_stores};
+use crate::service::{Service, count_complete, count_stores};
 use crate::state::StoreRecord;
 use crate::view::StoreState;
 
 /// Stores without space that `/health` names.
 const NAMED_MAX: usize = 5;
+
+/// The way to the leader, whichever member is asked for a page.
+#[derive(Clone)]
+pub(crate) struct ToLeader {
+    pub(crate) service: Service,
+    pub(crate) credentials: Credentials,
+    /// Ends streams of events.
+    pub(crate) stop: Stop,
+}
 
 /// All pages of a placement process.
 pub(crate) fn router(
@@ -34,6 +42,7 @@ pub(crate) fn router(
     node: &NodeHandle<Machine>,
     listener: &Listener,
     fatal: Fatal,
+    leader: ToLeader,
 ) -> Router {
     let mut registry = Registry::default();
     metrics::register(&mut registry, node);
@@ -43,11 +52,9 @@ pub(crate) fn router(
     }));
     let asked = Arc::clone(leader_loop);
     let health = move || Health::of_parts(&fatal).unwrap_or_else(|| health(&asked));
-    pages::router(health, Arc::new(registry)).merge(
-        Router::new()
-            .route("/pd/api/v1/regions", get(regions))
-            .with_state(Arc::clone(leader_loop)),
-    )
+    pages::router(health, Arc::new(registry))
+        .merge(dashboard::router(leader.clone()))
+        .merge(regions::router(leader))
 }
 
 fn health(leader_loop: &LeaderLoop) -> Health {
@@ -69,93 +76,6 @@ fn health(leader_loop: &LeaderLoop) -> Health {
         (None, _) => (false, "the placement group has no leader now".to_owned()),
     };
     Health { healthy, message }
-}
-
-/// What tools ask for: at least the integer `count`.
-#[derive(Serialize)]
-struct Regions {
-    count: usize,
-    regions: Vec<RegionPage>,
-}
-
-#[derive(Serialize)]
-struct RegionPage {
-    id: u64,
-    /// Hexadecimal, as keys are bytes.
-    start_key: String,
-    end_key: String,
-    epoch: EpochPage,
-    peers: Vec<PeerPage>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leader: Option<PeerPage>,
-    approximate_size_bytes: u64,
-    approximate_keys: u64,
-}
-
-#[derive(Serialize)]
-struct EpochPage {
-    conf_ver: u64,
-    version: u64,
-}
-
-#[derive(Serialize)]
-struct PeerPage {
-    id: u64,
-    store_id: u64,
-}
-
-async fn regions(Extract(leader_loop): Extract<Arc<LeaderLoop>>) -> Response {
-    let Some(leadership) = leader_loop.leadership() else {
-        let sentence = "this member does not lead the placement group\n";
-        return (StatusCode::SERVICE_UNAVAILABLE, sentence).into_response();
-    };
-    let state = leader_loop.group().state().read();
-    let coordinator = leadership.coordinator();
-    let view = coordinator.view();
-    let regions = state.routes().from(&[]).map(|region| {
-        let known = view.regions.get(&region.id);
-        RegionPage {
-            leader: known.and_then(|known| known.leader).map(|peer| PeerPage {
-                id: peer.id.0,
-                store_id: peer.store.0,
-            }),
-            approximate_size_bytes: known.map_or(0, |known| known.stats.size_bytes),
-            approximate_keys: known.map_or(0, |known| known.stats.keys),
-            ..page(region)
-        }
-    });
-    Json(Regions {
-        count: state.routes().len(),
-        regions: regions.collect(),
-    })
-    .into_response()
-}
-
-fn page(region: &Region) -> RegionPage {
-    RegionPage {
-        id: region.id.0,
-        start_key: hex(&region.start),
-        end_key: hex(&region.end),
-        epoch: EpochPage {
-            conf_ver: region.epoch.conf_ver,
-            version: region.epoch.version,
-        },
-        peers: region
-            .peers
-            .iter()
-            .map(|peer| PeerPage {
-                id: peer.id.0,
-                store_id: peer.store.0,
-            })
-            .collect(),
-        leader: None,
-        approximate_size_bytes: 0,
-        approximate_keys: 0,
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
 /// Figures taken when they are asked for.
@@ -208,7 +128,7 @@ impl Collector for Figures {
             (
                 "tinykv_placement_regions_complete",
                 "Regions with all their wanted replicas, caught up.",
-                count_complete(view),
+                count_complete(view, settings, now),
             ),
             (
                 "tinykv_placement_stores",

@@ -19,6 +19,7 @@ use tinykv_node::server::{self, DECODE_BYTES_MAX, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
+use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use tinykv_proto::pdpb::pd_server::PdServer;
 use tinykv_proto::placement::members_server::MembersServer;
@@ -52,6 +53,7 @@ pub struct Member {
     node: Node<Machine>,
     core: Core,
     parent: Parent,
+    credentials: Credentials,
     tasks: Tasks,
     fatal: Fatal,
 }
@@ -137,7 +139,7 @@ impl Member {
                 node.handle(),
                 env,
                 directory,
-                credentials,
+                credentials.clone(),
             )),
             state,
             cluster,
@@ -152,6 +154,7 @@ impl Member {
             node,
             core,
             parent,
+            credentials,
             tasks,
             fatal,
         })
@@ -167,11 +170,27 @@ impl Member {
     /// # Errors
     /// [`Failure::Other`] when the server cannot go on.
     pub async fn serve(self, stop: Stop) -> Result<(), Failure> {
+        let core_stop = Stop::new();
+        let (monitor, until) = (
+            self.core.service().monitor(self.credentials.clone()),
+            core_stop.clone(),
+        );
+        self.tasks.spawn("monitor", async move {
+            tokio::select! {
+                () = monitor => {}
+                () = until.requested() => {}
+            }
+        });
         let pages = pages::router(
             self.core.leader_loop(),
             &self.node.handle(),
             &self.listener,
             self.fatal.clone(),
+            pages::ToLeader {
+                service: self.core.service(),
+                credentials: self.credentials,
+                stop: core_stop.clone(),
+            },
         );
         let (reporter, health) = tonic_health::server::health_reporter();
         reporter
@@ -187,9 +206,9 @@ impl Member {
                 .add_service(PlacementServer::new(service))
                 .add_service(self.node.peer_service().into_server())
                 .add_service(Clones::server(self.parent))
+                .add_service(ProcessServer::new(self.node.handle()))
                 .add_service(health);
         let state = self.core.leader_loop().group().state().clone();
-        let core_stop = Stop::new();
         let (leader_loop, registration) = self.core.run(core_stop.clone());
         self.tasks.spawn_lasting("leader_loop", leader_loop);
 

@@ -8,6 +8,8 @@ mod access;
 mod audit;
 mod backups;
 mod client_kind;
+mod dashboard;
+mod explain;
 mod heartbeats;
 mod history;
 mod kept;
@@ -21,6 +23,7 @@ mod pd;
 mod regions;
 mod scatter;
 mod settings;
+mod simulate;
 mod splits;
 mod stores;
 mod timestamps;
@@ -41,6 +44,7 @@ use crate::known_members::KnownMembers;
 use crate::leader_loop::LeaderLoop;
 use crate::leadership::Leadership;
 use crate::member_clients::MemberClients;
+use crate::monitor::Monitor;
 use crate::state::Refusal;
 
 pub(crate) use overview::{count_complete, count_stores};
@@ -80,6 +84,10 @@ struct Shared {
     client_kinds: ClientKinds,
     /// Held while the policy or the record of backups is changed: each revision builds on the one before.
     revision_turn: tokio::sync::Mutex<()>,
+    /// Held during a simulation, which takes a processor.
+    simulation_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Locked after the state and the coordinator.
+    monitor: parking_lot::Mutex<Monitor>,
 }
 
 impl Service {
@@ -97,6 +105,8 @@ impl Service {
                 first: cluster.members().to_vec(),
                 client_kinds: ClientKinds::default(),
                 revision_turn: tokio::sync::Mutex::default(),
+                simulation_turn: Arc::default(),
+                monitor: parking_lot::Mutex::default(),
             }),
         }
     }

@@ -43,5 +43,5 @@ pub const ASKER_RAW: &str = "raw";
 /// Value of [`ASKER_METADATA`]: keys and bounds are memcomparable encodings.
 pub const ASKER_ENCODED: &str = "encoded";
 
-pub use generated::tinykv::{backup, check, peer, placement, security, store};
+pub use generated::tinykv::{backup, check, explain, peer, placement, security, store};
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};

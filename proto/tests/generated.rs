@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to the crate.
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 14] = [
     "tikvpb.proto",
     "tinykv/backup.proto",
     "tinykv/check.proto",
+    "tinykv/explain.proto",
     "tinykv/peer.proto",
     "tinykv/placement.proto",
     "tinykv/security.proto",
@@ -44,6 +45,10 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     RARE.iter()
         .fold(tonic_prost_build::configure(), boxed)
         .bytes(".")
+        .message_attribute(
+            ".tinykv.explain",
+            r#"#[cfg_attr(feature = "serde", derive(serde::Serialize))]"#,
+        )
         .generate_default_stubs(true)
         .include_file("packages.rs")
         .out_dir(folder.path())

@@ -26,8 +26,6 @@ mod text;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::Parser;
-
 /// Runs the command line and returns the exit code of the process.
 pub fn main(mut arguments: Vec<OsString>) -> ExitCode {
     let role = arguments
@@ -50,7 +48,7 @@ pub fn main(mut arguments: Vec<OsString>) -> ExitCode {
 }
 
 fn run(arguments: Vec<OsString>) -> ExitCode {
-    let cli = match command::Cli::try_parse_from(arguments) {
+    let cli = match command::Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are no failure; if printing fails, there is nothing left to do.

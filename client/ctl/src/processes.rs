@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use tinykv_client::Credentials;
+use tinykv_proto::explain::process_client::ProcessClient;
+use tinykv_proto::explain::{ExamineRequest, Vitals};
 use tinykv_tls::Channel;
 use tonic::transport::Endpoint;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use crate::command::Failure;
 use crate::status::Overview;
@@ -60,6 +62,24 @@ pub(crate) fn all(
 }
 
 impl Process {
+    /// Its vitals, after its log level is set if one is named.
+    pub(crate) async fn examine(&self, log_level: &str) -> Result<Vitals, Failure> {
+        let request = ExamineRequest {
+            log_level: log_level.to_owned(),
+        };
+        self.answer(
+            ProcessClient::new(self.channel.clone())
+                .examine(request)
+                .await,
+        )
+    }
+
+    pub(crate) fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure> {
+        answer
+            .map(Response::into_inner)
+            .map_err(|status| self.failure(&status))
+    }
+
     pub(crate) fn failure(&self, status: &Status) -> Failure {
         match status.code() {
             Code::Unimplemented => {

@@ -8,6 +8,7 @@ use tinykv_client::placement::{CallError, Link};
 
 use bytes::Bytes;
 use serde::Serialize;
+use tinykv_placement::problems::{self, Problem};
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
@@ -27,6 +28,8 @@ pub(crate) struct Overview {
     pub(crate) healthy: bool,
     /// What is wrong, a sentence each.
     pub(crate) problems: Vec<String>,
+    /// For each problem, the command that helps.
+    pub(crate) commands: Vec<String>,
     /// What an operator should know though nothing is wrong, a sentence each.
     pub(crate) notes: Vec<String>,
     pub(crate) cluster_id: u64,
@@ -42,6 +45,7 @@ pub(crate) struct Overview {
     pub(crate) stores: Vec<Store>,
     pub(crate) regions: u64,
     pub(crate) regions_complete: u64,
+    pub(crate) regions_without_majority: u64,
     pub(crate) operators: Vec<Operator>,
     pub(crate) backups: Backups,
     #[serde(skip)]
@@ -79,6 +83,8 @@ pub(crate) struct Store {
     pub(crate) used_bytes: u64,
     pub(crate) available_bytes: u64,
     pub(crate) capacity_bytes: u64,
+    /// When its disk is full at the recent rate, if within 30 days.
+    pub(crate) full_in_ms: Option<u64>,
     pub(crate) version: String,
     pub(crate) labels: Vec<String>,
     /// Whether its disk has no room for writes.
@@ -223,10 +229,11 @@ impl Overview {
         let settings = answer.settings.unwrap_or_default();
         let stores: Vec<Store> = answer.stores.iter().map(store).collect();
         let region_list: Vec<Region> = answer.regions.iter().map(region).collect();
-        let problems = problems(answer, &stores);
+        let problems = problems::of(answer);
         Overview {
             healthy: problems.is_empty(),
-            problems,
+            problems: problems.iter().map(|it| it.text.clone()).collect(),
+            commands: problems.into_iter().map(|it| it.command).collect(),
             notes: notes(answer),
             cluster_version: answer.cluster_version,
             cluster_version_possible: answer.cluster_version_possible,
@@ -242,6 +249,7 @@ impl Overview {
             stores,
             regions: answer.regions_total,
             regions_complete: answer.regions_complete,
+            regions_without_majority: answer.regions_without_majority,
             operators: answer.operators.iter().map(Operator::of).collect(),
             backups: Backups::of(answer.backups.clone()),
             region_list,
@@ -253,10 +261,9 @@ impl Overview {
         for (member, probed) in self.members.iter_mut().zip(probed) {
             member.state = Some(if probed.is_ok() { "up" } else { "down" });
             if let Err(cause) = probed {
-                self.problems.push(format!(
-                    "placement member {} does not answer ({cause})",
-                    member.name
-                ));
+                let Problem { text, command, .. } = Problem::silent_member(&member.name, &cause);
+                self.problems.push(text);
+                self.commands.push(command);
             }
         }
         self.healthy = self.problems.is_empty();
@@ -292,56 +299,6 @@ impl Overview {
             self.replicas_wanted
         )
     }
-}
-
-fn problems(answer: &OverviewResponse, stores: &[Store]) -> Vec<String> {
-    let mut problems = Vec::new();
-    if answer.leader_member_id == 0 {
-        problems.push("the placement driver has no leader".to_owned());
-    }
-    if stores.is_empty() {
-        problems.push("no store has joined".to_owned());
-    }
-    for store in stores
-        .iter()
-        .filter(|store| !["up", "offline", "tombstone"].contains(&store.state.as_str()))
-    {
-        let silence = store.silent_ms.map_or("no heartbeat yet".to_owned(), |ms| {
-            format!("silent for {} s", ms / 1000)
-        });
-        problems.push(format!(
-            "store {} ({}) is {}: {silence}",
-            store.id, store.address, store.state
-        ));
-    }
-    for store in stores.iter().filter(|store| store.is_out_of_space) {
-        problems.push(format!(
-            "store {} ({}) has no space for writes: add a store, make its disk larger, or delete data",
-            store.id, store.address
-        ));
-    }
-    for store in stores.iter().filter(|it| !it.unreachable_from.is_empty()) {
-        let from: Vec<String> = store.unreachable_from.iter().map(u64::to_string).collect();
-        problems.push(format!(
-            "store {} cannot be reached at {} from store {}: {}; check its --advertise-addr and the \
-             network",
-            store.id,
-            store.address,
-            from.join(", "),
-            store.unreachable_reason
-        ));
-    }
-    if answer.regions_total == 0 && !stores.is_empty() {
-        problems.push("the cluster is not bootstrapped yet".to_owned());
-    }
-    let incomplete = answer.regions_total.saturating_sub(answer.regions_complete);
-    if incomplete > 0 {
-        problems.push(format!(
-            "{incomplete} of {} regions lack a leader or some of their replicas",
-            answer.regions_total
-        ));
-    }
-    problems
 }
 
 fn notes(answer: &OverviewResponse) -> Vec<String> {
@@ -403,6 +360,7 @@ fn store(status: &StoreStatus) -> Store {
         used_bytes: status.used_bytes,
         available_bytes: status.available_bytes,
         capacity_bytes: status.capacity_bytes,
+        full_in_ms: status.full_in_ms,
         version: store.version,
         labels: store
             .labels

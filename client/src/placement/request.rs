@@ -150,6 +150,8 @@ requests! { PlacementClient, AtLeastOnce, placement:
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
     backups(BackupsRequest) -> BackupsResponse,
+    explain(ExplainRequest) -> ExplainResponse,
+    simulate(SimulateRequest) -> SimulateResponse,
     remove_tombstones(RemoveTombstonesRequest) -> RemoveTombstonesResponse,
     report_lock_waits(ReportLockWaitsRequest) -> ReportLockWaitsResponse,
 }

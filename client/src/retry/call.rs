@@ -173,6 +173,11 @@ impl Call {
         }
     }
 
+    /// Has errors name the id under which stores know the call.
+    pub(crate) fn set_request_id(&mut self, id: u64) {
+        self.log.request_id = Some(id);
+    }
+
     /// When the call has to be over.
     pub fn deadline(&self) -> Duration {
         self.deadline

@@ -1,6 +1,6 @@
 //! The driver of a call: carries out its steps, and traces it.
 //!
-//! A call is a span of level `DEBUG` named `tinykv_call`. Its fields: `call` (`raw_put` and the like),
+//! A call is a span of level `DEBUG` named `tinykv_call`. Its fields: `request` (its id), `call` (`raw_put` and the like),
 //! `attempts`, `region` and `store` of the last one, and `outcome`: `ok`, `definitely_not` or
 //! `undetermined`, or none if the caller gave the call up. An attempt that fails is an event in it.
 //! Neither keys nor values are in them.
@@ -110,8 +110,8 @@ impl Driver {
         deadline: Duration,
         request: impl FnMut(&Target) -> Result<R, Error> + Send,
     ) -> Result<(R::Response, Arc<Route>), Error> {
-        let span = debug_span!(
-            "tinykv_call",
+        let id = self.seeds.lock().next_u64();
+        let span = debug_span!( "tinykv_call", request = %format_args!("{id:016x}"),
             call = R::NAME,
             attempts = Empty,
             region = Empty,
@@ -120,7 +120,7 @@ impl Driver {
         );
         let mut last = LastAttempt::default();
         let call = self.new_call(access, point, deadline);
-        let called = self.attempt(call, request, &mut last);
+        let called = self.attempt(call, id, request, &mut last);
         let called = called.instrument(span.clone()).await;
         let outcome = match &called {
             Ok(_) => "ok",
@@ -140,9 +140,11 @@ impl Driver {
     async fn attempt<R: Rpc>(
         &self,
         mut call: Call,
+        id: u64,
         mut request: impl FnMut(&Target) -> Result<R, Error> + Send,
         last: &mut LastAttempt,
     ) -> Result<(R::Response, Arc<Route>), Error> {
+        call.set_request_id(id);
         loop {
             let target = self.until_sent(&mut call).await?;
             let request = request(&target)?;
@@ -151,7 +153,8 @@ impl Driver {
                 region: target.route.region,
                 store: target.peer.store,
             };
-            let context = wire::context(&target, self.placement.cluster_id());
+            let mut context = wire::context(&target, self.placement.cluster_id());
+            context.task_id = id;
             let (connections, own) = (&self.connections, self.own.as_ref());
             let answer = exchange(connections, own, self.clock, &target, context, request);
             match answer.await {

@@ -9,7 +9,7 @@ use crate::schedule::{Ended, Operator, Rule};
 
 /// Ended operators that are remembered. Of too many the oldest goes, rather one that nobody asked
 /// for by hand.
-pub(super) const ENDED_MAX: usize = 200;
+pub(super) const ENDED_MAX: usize = 1_000;
 
 /// Which operator is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -318,7 +318,7 @@ fn the_memory_of_operators_is_bounded() {
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");
     let first = 2_000;
-    for id in first..first + 300 {
+    for id in first..first + ENDED_MAX as u64 + 100 {
         world.request(id, &at(&[])).expect("it fits");
         let which = Which::Operator(id);
         world.coordinator.cancel(which, world.now).expect("at work");

@@ -16,7 +16,7 @@ use super::merging::{self, Merge};
 use super::order::{Cause, Ending, Order, Progress};
 use super::reason::{Reason, Rule};
 use super::step::Step;
-use super::{Action, Decision, replicas};
+use super::{Action, Decision, Scores, replicas};
 use crate::state::{Settings, StoreLife};
 use crate::view::{ClusterView, RegionView};
 
@@ -73,6 +73,10 @@ pub struct Operator {
     pub sent: Option<(Order, Duration)>,
     /// Whether the region had all voters wanted when it began.
     pub was_whole: bool,
+    /// The stores before and after it.
+    pub scores: Scores,
+    /// The bytes that it copies between stores.
+    pub bytes: u64,
 }
 
 /// An operator that is over.
@@ -100,10 +104,13 @@ impl Operator {
         if region.region.epoch != decision.epoch {
             return None;
         }
+        let steps = steps(&decision.action, ids.peer, cluster, region)?;
         Some(Operator {
             id: ids.operator,
             region: decision.region,
-            steps: steps(&decision.action, ids.peer, cluster, region)?,
+            scores: Scores::new(view, decision.region, &steps),
+            bytes: copies(&steps) * region.stats.size_bytes,
+            steps,
             action: decision.action,
             reason: decision.reason,
             position: 0,
@@ -243,6 +250,14 @@ impl Ended {
             (Ending::Timeout, None) => "it took too long".into(),
         }
     }
+}
+
+/// The replicas that these steps copy to a store.
+pub(super) fn copies(steps: &[Step]) -> u64 {
+    steps
+        .iter()
+        .filter(|step| matches!(step, Step::AddLearner { .. }))
+        .count() as u64
 }
 
 fn steps(

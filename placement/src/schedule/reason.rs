@@ -41,6 +41,28 @@ pub enum Rule {
 }
 
 impl Rule {
+    /// All rules in the order of their importance, each with what it does.
+    pub const ALL: [(Rule, &str); 15] = [
+        (Rule::Manual, "carries out an operator's command"),
+        (Rule::UnfinishedReplica, "promotes a learner"),
+        (Rule::ExtraLearner, "removes a learner that is not needed"),
+        (Rule::MissingReplica, "adds voters up to replica_count"),
+        (Rule::ExtraReplica, "removes voters above replica_count"),
+        (Rule::DownReplica, "replaces peers after down_after_ms"),
+        (Rule::DamagedReplica, "replaces damaged peers"),
+        (Rule::OfflineReplica, "empties stores that are drained"),
+        (
+            Rule::EvictLeaders,
+            "moves leaders off evicted or full stores",
+        ),
+        (Rule::BadIsolation, "keeps replicas apart by labels"),
+        (Rule::Scatter, "spreads regions on request"),
+        (Rule::HotRegion, "spreads load; hot_limit 0 ends it"),
+        (Rule::BalanceRegions, "evens out the regions of stores"),
+        (Rule::BalanceLeaders, "evens out the leaders of stores"),
+        (Rule::MergeSmall, "merges neighbours; merge_limit 0 ends it"),
+    ];
+
     /// Its name in logs and status.
     pub fn name(self) -> &'static str {
         match self {
@@ -101,7 +123,7 @@ pub struct Reason {
 
 impl Reason {
     /// Of a rule that has not chosen among stores yet.
-    pub(super) fn new(rule: Rule, facts: Vec<Fact>) -> Reason {
+    pub(crate) fn new(rule: Rule, facts: Vec<Fact>) -> Reason {
         Reason {
             rule,
             facts,

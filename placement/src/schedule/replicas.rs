@@ -13,6 +13,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
+use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
@@ -66,6 +67,35 @@ pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Rea
     let leaving = checker.leaving(region);
     let target = checker.choose_target(region, leaving, &mut reason);
     target.is_none().then_some(reason)
+}
+
+/// Those of some regions that need a new peer which no store can take, each with the stores' reasons.
+pub(crate) fn blocked<'a>(
+    cluster: Cluster<'a>,
+    regions: impl Iterator<Item = &'a RegionView>,
+) -> impl Iterator<Item = (GroupId, Reason)> {
+    let checker = Checker::new(cluster);
+    regions
+        .filter(move |it| !cluster.view.operators.contains_key(&it.region.id))
+        .filter_map(move |region| {
+            let leaving = checker.leaving(region);
+            let rule = match region
+                .voters()
+                .count()
+                .cmp(&(cluster.view.replicas_wanted as usize))
+            {
+                Ordering::Less => Rule::MissingReplica,
+                Ordering::Equal => checker.why_leave(region, leaving?)?,
+                Ordering::Greater => return None,
+            };
+            let mut reason = checker.reason(region, rule);
+            let target = checker.choose_target(region, leaving, &mut reason);
+            let only_waits = reason
+                .losers
+                .iter()
+                .any(|it| matches!(it.why, Why::EnoughAdditions | Why::Slow(_)));
+            (target.is_none() && !only_waits).then_some((region.region.id, reason))
+        })
 }
 
 /// Whether a new peer of the region could go to another store than the one of `learner`.

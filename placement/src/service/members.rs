@@ -9,7 +9,7 @@ use tinykv_proto::placement::MemberStanding;
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::{pdpb, placement};
 use tinykv_raft::PeerId;
-use tinykv_replica::PeerRole;
+use tinykv_replica::{AdminAction, Outcome, PeerRole};
 use tonic::Status;
 
 use super::{Leader, Service, failure, millis, success, unavailable};
@@ -79,6 +79,7 @@ impl Service {
         let command = match message.change {
             None => None,
             Some(Change::Add(new)) => Some(self.invitation(&leadership, new).await?),
+            Some(Change::TransferTo(id)) => self.transfer_to(PeerId(id)).await.err().map(Err),
             Some(Change::Remove(id)) => {
                 let member = PeerId(id);
                 if let Some(sentence) = self.why_needed(member).await {
@@ -134,6 +135,27 @@ impl Service {
         })))
     }
 
+    /// Hands the leadership of the group to a member.
+    async fn transfer_to(&self, member: PeerId) -> Result<(), String> {
+        let group = self.group();
+        if group.known_leader().leader == Some(member) {
+            return Ok(());
+        }
+        match group
+            .platform()
+            .admin(
+                AdminAction::TransferLeader { to: Some(member) },
+                group.now() + super::PATIENCE,
+            )
+            .await
+        {
+            Outcome::DefinitelyNot(_) => Err(format!(
+                "member {member} cannot lead now: it has to vote and be up; see `member list`"
+            )),
+            Outcome::Ok(_) | Outcome::Undetermined(_) => Ok(()),
+        }
+    }
+
     /// Why the group could not work without a voter, if so.
     async fn why_needed(&self, member: PeerId) -> Option<String> {
         let group = self.group();
@@ -143,7 +165,7 @@ impl Service {
     }
 
     /// How the members stand.
-    async fn standings(&self) -> Vec<placement::MemberStatus> {
+    pub(super) async fn standings(&self) -> Vec<placement::MemberStatus> {
         let group = self.group();
         let silent = group.platform().status().await.map(|status| status.silent);
         let silent: BTreeMap<PeerId, Duration> = silent.into_iter().flatten().collect();

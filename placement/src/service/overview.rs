@@ -12,7 +12,9 @@ use super::{Service, millis, respond};
 use crate::convert::{
     down_to_proto, peer_to_proto, pending_to_proto, region_to_proto, store_to_proto,
 };
+use crate::monitor::Monitor;
 use crate::readiness::Readiness;
+use crate::schedule::Cluster;
 use crate::state::{Settings, State};
 use crate::view::{ClusterView, RegionView, StoreState};
 
@@ -37,6 +39,7 @@ impl placement::placement_server::Placement for Service {
         let state = group.state().read();
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
+        let cluster = Cluster::new(view, state.settings(), now);
         let regions = if request.with_regions {
             list_regions(&state, view, &request, now)
         } else {
@@ -47,10 +50,21 @@ impl placement::placement_server::Placement for Service {
             settings: Some(settings(&state)),
             members,
             leader_member_id,
-            stores: list_stores(view, state.settings(), &leadership.readiness(), now),
+            stores: list_stores(
+                view,
+                state.settings(),
+                &leadership.readiness(),
+                &self.shared.monitor.lock(),
+                now,
+            ),
             regions,
             regions_total: view.regions.len() as u64,
-            regions_complete: count_complete(view) as u64,
+            regions_complete: count_complete(view, state.settings(), now) as u64,
+            regions_without_majority: view
+                .regions
+                .values()
+                .filter(|it| cluster.lacks_majority(it))
+                .count() as u64,
             operators: list_running(view, now),
             cluster_version: state.cluster_version(),
             cluster_version_possible,
@@ -143,6 +157,27 @@ impl placement::placement_server::Placement for Service {
         audited(request, |it| self.change_backups(it)).await
     }
 
+    async fn explain(
+        &self,
+        request: Request<placement::ExplainRequest>,
+    ) -> Result<Response<placement::ExplainResponse>, Status> {
+        respond(self.explanation(request.into_inner())).await
+    }
+
+    async fn simulate(
+        &self,
+        request: Request<placement::SimulateRequest>,
+    ) -> Result<Response<placement::SimulateResponse>, Status> {
+        respond(self.forecast(request.into_inner())).await
+    }
+
+    async fn dashboard(
+        &self,
+        request: Request<placement::DashboardRequest>,
+    ) -> Result<Response<placement::DashboardResponse>, Status> {
+        respond(self.dashboard_event(request.into_inner())).await
+    }
+
     async fn report_lock_waits(
         &self,
         request: Request<placement::ReportLockWaitsRequest>,
@@ -152,19 +187,31 @@ impl placement::placement_server::Placement for Service {
 }
 
 /// How many regions have their wanted voters and nobody unfinished.
-pub(crate) fn count_complete(view: &ClusterView) -> usize {
+pub(crate) fn count_complete(view: &ClusterView, settings: &Settings, now: Duration) -> usize {
     view.regions
         .values()
-        .filter(|region| is_complete(view, region))
+        .filter(|region| is_complete(view, region, settings, now))
         .count()
 }
 
 /// All wanted voters are there, known to be caught up and answering by a leader heard in this
 /// leadership.
-fn is_complete(view: &ClusterView, region: &RegionView) -> bool {
+fn is_complete(
+    view: &ClusterView,
+    region: &RegionView,
+    settings: &Settings,
+    now: Duration,
+) -> bool {
+    // The leader of an idle region does not notice that a store is gone.
+    let is_lost = |store| {
+        matches!(
+            view.store_state(store, settings, now),
+            StoreState::Disconnected | StoreState::Down
+        )
+    };
     let current = region
         .voters()
-        .filter(|peer| region.is_current(peer.id))
+        .filter(|peer| region.is_current(peer.id) && !is_lost(peer.store))
         .count();
     region.leader.is_some()
         && !region.is_joint()
@@ -186,6 +233,7 @@ fn list_stores(
     view: &ClusterView,
     settings: &Settings,
     readiness: &Readiness,
+    monitor: &Monitor,
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
     let counts = view.counts();
@@ -211,6 +259,7 @@ fn list_stores(
                 capacity_bytes: store.stats.capacity_bytes,
                 available_bytes: store.stats.available_bytes,
                 is_evicted: view.evicted.contains(id),
+                full_in_ms: monitor.full_in_ms(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),
                 is_out_of_space: store.stats.is_out_of_space,
@@ -245,7 +294,8 @@ fn list_regions(
                 pending_peers: known.map(pending_to_proto).unwrap_or_default(),
                 approximate_size: known.map_or(0, |known| known.stats.size_bytes),
                 approximate_keys: known.map_or(0, |known| known.stats.keys),
-                complete: known.is_some_and(|known| is_complete(view, known)),
+                complete: known
+                    .is_some_and(|known| is_complete(view, known, state.settings(), now)),
                 read_bytes_per_s: flow.read.bytes,
                 read_keys_per_s: flow.read.keys,
                 written_bytes_per_s: flow.written.bytes,

@@ -144,6 +144,7 @@ impl Service {
     ) -> Result<pdpb::ResponseHeader, Status> {
         Ok(match self.execute(command).await? {
             Reply::Refused(reason) => {
+                self.note_refusal(command, &reason);
                 // To lose the race for the bootstrap is the normal fate of all stores but one.
                 match reason {
                     Refusal::AlreadyBootstrapped => tracing::debug!("refused: {reason}"),

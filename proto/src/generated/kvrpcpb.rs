@@ -32,6 +32,9 @@ pub struct Context {
     /// How long the store may work on it, in milliseconds; 0 if not told.
     #[prost(uint64, tag = "14")]
     pub max_execution_duration_ms: u64,
+    /// Names the request in logs and traces, the same in all its attempts; 0 if not told.
+    #[prost(uint64, tag = "16")]
+    pub task_id: u64,
     /// An older state will do.
     #[prost(bool, tag = "17")]
     pub stale_read: bool,

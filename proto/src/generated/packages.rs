@@ -30,6 +30,9 @@ pub mod tinykv {
     pub mod check {
         include!("tinykv.check.rs");
     }
+    pub mod explain {
+        include!("tinykv.explain.rs");
+    }
     pub mod peer {
         include!("tinykv.peer.rs");
     }

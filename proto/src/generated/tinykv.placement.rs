@@ -348,7 +348,7 @@ pub struct ChangeMembersRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
     /// What to do first; absent: nothing.
-    #[prost(oneof = "change_members_request::Change", tags = "2, 3")]
+    #[prost(oneof = "change_members_request::Change", tags = "2, 3, 4")]
     pub change: ::core::option::Option<change_members_request::Change>,
 }
 /// Nested message and enum types in `ChangeMembersRequest`.
@@ -362,6 +362,9 @@ pub mod change_members_request {
         /// The member with this id leaves.
         #[prost(uint64, tag = "3")]
         Remove(u64),
+        /// The member with this id leads.
+        #[prost(uint64, tag = "4")]
+        TransferTo(u64),
     }
 }
 /// A member that may join.
@@ -653,6 +656,9 @@ pub struct OverviewResponse {
     /// The schedule of backups and their latest results.
     #[prost(message, optional, tag = "13")]
     pub backups: ::core::option::Option<BackupStatus>,
+    /// Regions of which at most half of the voters are on stores that are heard.
+    #[prost(uint64, tag = "14")]
+    pub regions_without_majority: u64,
 }
 /// What the cluster is told to be like.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -719,6 +725,9 @@ pub struct StoreStatus {
     /// The newest cluster version its process can work with.
     #[prost(uint32, tag = "15")]
     pub cluster_version_max: u32,
+    /// When its disk is full at the rate of the last hour; absent if that is not within 30 days.
+    #[prost(uint64, optional, tag = "16")]
+    pub full_in_ms: ::core::option::Option<u64>,
 }
 /// A region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -870,6 +879,95 @@ pub struct BackupStatus {
     /// Why the last backup failed.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+}
+/// Asks for reasons.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExplainRequest {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    /// The newest decisions to list.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    /// Absent: all rules.
+    #[prost(oneof = "explain_request::Subject", tags = "2, 3, 4")]
+    pub subject: ::core::option::Option<explain_request::Subject>,
+}
+/// Nested message and enum types in `ExplainRequest`.
+pub mod explain_request {
+    /// Absent: all rules.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Subject {
+        #[prost(uint64, tag = "2")]
+        RegionId(u64),
+        #[prost(uint64, tag = "3")]
+        StoreId(u64),
+        #[prost(uint64, tag = "4")]
+        OperatorId(u64),
+    }
+}
+/// The reasons, unless the header holds an error (ENTRY_NOT_FOUND).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExplainResponse {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub explanation: ::core::option::Option<super::explain::Explanation>,
+}
+/// Asks what a change would lead to. Nothing is changed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SimulateRequest {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    #[prost(oneof = "simulate_request::Change", tags = "2, 3, 4, 5, 6")]
+    pub change: ::core::option::Option<simulate_request::Change>,
+}
+/// Nested message and enum types in `SimulateRequest`.
+pub mod simulate_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        /// Store 0 is a new one.
+        #[prost(message, tag = "2")]
+        Label(super::LabelStoreRequest),
+        #[prost(uint64, tag = "3")]
+        RemoveStore(u64),
+        #[prost(uint64, tag = "4")]
+        EvictLeaders(u64),
+        #[prost(message, tag = "5")]
+        Set(super::Setting),
+        /// Only this operator is worked out.
+        #[prost(message, tag = "6")]
+        Operator(super::AddOperatorRequest),
+    }
+}
+/// The forecast, unless the header holds the error that the change itself would get.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SimulateResponse {
+    /// As in pdpb.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub forecast: ::core::option::Option<super::explain::Forecast>,
+}
+/// Asks for the state of the cluster, and the samples after a time.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DashboardRequest {
+    #[prost(uint64, tag = "1")]
+    pub after_ms: u64,
+}
+/// One event of the page.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DashboardResponse {
+    #[prost(string, tag = "1")]
+    pub json: ::prost::alloc::string::String,
+    /// `after_ms` of the next request.
+    #[prost(uint64, tag = "2")]
+    pub last_ms: u64,
+    /// Further samples are ready.
+    #[prost(bool, tag = "3")]
+    pub has_more: bool,
 }
 /// What shall become of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1450,6 +1548,81 @@ pub mod placement_client {
                 .insert(GrpcMethod::new("tinykv.placement.Placement", "Backups"));
             self.inner.unary(req, path, codec).await
         }
+        /// The reasons behind a region, a store, an operator or all rules.
+        pub async fn explain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExplainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/Explain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "Explain"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Runs the scheduler on a copy of the state that has a change.
+        pub async fn simulate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SimulateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SimulateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/Simulate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "Simulate"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The next event of the dashboard, for a member that does not lead.
+        pub async fn dashboard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DashboardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DashboardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/Dashboard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "Dashboard"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1598,6 +1771,36 @@ pub mod placement_server {
             request: tonic::Request<super::BackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::BackupsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// The reasons behind a region, a store, an operator or all rules.
+        async fn explain(
+            &self,
+            request: tonic::Request<super::ExplainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Runs the scheduler on a copy of the state that has a change.
+        async fn simulate(
+            &self,
+            request: tonic::Request<super::SimulateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SimulateResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// The next event of the dashboard, for a member that does not lead.
+        async fn dashboard(
+            &self,
+            request: tonic::Request<super::DashboardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DashboardResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2289,6 +2492,139 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/Explain" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExplainSvc<T: Placement>(pub Arc<T>);
+                    impl<T: Placement> tonic::server::UnaryService<super::ExplainRequest>
+                    for ExplainSvc<T> {
+                        type Response = super::ExplainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExplainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::explain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExplainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/Simulate" => {
+                    #[allow(non_camel_case_types)]
+                    struct SimulateSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::SimulateRequest>
+                    for SimulateSvc<T> {
+                        type Response = super::SimulateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SimulateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::simulate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SimulateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/Dashboard" => {
+                    #[allow(non_camel_case_types)]
+                    struct DashboardSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::DashboardRequest>
+                    for DashboardSvc<T> {
+                        type Response = super::DashboardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DashboardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::dashboard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DashboardSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

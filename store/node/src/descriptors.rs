@@ -104,7 +104,7 @@ pub fn shares() -> Shares {
     Shares::of(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
 }
 
-fn limit() -> io::Result<libc::rlimit> {
+pub(crate) fn limit() -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,

@@ -14,6 +14,7 @@ use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
 use tokio::sync::watch;
 
 use crate::lease::{Lease, LeaseCell};
+use crate::timeline::Timeline;
 use crate::traffic::Traffic;
 
 /// What is known of one group that lives here.
@@ -73,6 +74,7 @@ impl RegionEntry {
 pub struct Directory {
     tables: RwLock<Tables>,
     changes: watch::Sender<()>,
+    timeline: Timeline,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +86,11 @@ struct Tables {
 }
 
 impl Directory {
+    /// The last events of the groups.
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
     /// A group by its id.
     pub fn group(&self, group: GroupId) -> Option<Arc<RegionEntry>> {
         self.tables.read().by_group.get(&group).cloned()

@@ -49,6 +49,7 @@ pub mod metrics;
 pub mod node;
 pub mod pool;
 pub mod slowness;
+pub mod timeline;
 pub mod traffic;
 pub mod transport;
 
@@ -62,6 +63,7 @@ pub mod reachable;
 pub mod security;
 pub mod server;
 
+mod examine;
 pub mod fatal_errors;
 mod inbox;
 mod install;

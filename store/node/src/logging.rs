@@ -8,15 +8,20 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use parking_lot::Mutex;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, reload};
 
 use crate::failure::Failure;
 use writer::{Lines, Target};
 
 /// The log of this process.
 static LINES: OnceLock<Lines> = OnceLock::new();
+
+/// The level in force, and the means to change it.
+static LEVEL: Mutex<Option<(LogLevel, reload::Handle<Targets, Registry>)>> = Mutex::new(None);
 
 /// The least important messages that are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -27,9 +32,9 @@ pub enum LogLevel {
     Warn,
     /// What happens once in a while: start, stop, elections, schedules.
     Info,
-    /// What happens often, for finding a fault.
+    /// What happens often, every call included, for finding a fault.
     Debug,
-    /// Everything, requests included.
+    /// Everything, the libraries included.
     Trace,
 }
 
@@ -58,18 +63,33 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
     let lines = Lines::to(target)
         .map_err(|error| Failure::other(format!("cannot start a thread for the log: {error}")))?;
     let lines = LINES.get_or_init(|| lines);
-    let builder = tracing_subscriber::fmt()
-        .with_max_level(LevelFilter::TRACE)
+    let (filter, handle) = reload::Layer::new(events_of(level));
+    let filtered = tracing_subscriber::registry().with(filter);
+    let layer = tracing_subscriber::fmt::layer()
         .with_writer(lines.clone())
         .log_internal_errors(false)
         .with_ansi(file.is_none() && std::io::stderr().is_terminal());
     // An embedding program (the playground, a test) may have set a subscriber first; then it
     // decides where lines go, which is no failure of this process.
-    let _already_set = match format {
-        LogFormat::Text => builder.finish().with(events_of(level)).try_init(),
-        LogFormat::Json => builder.json().finish().with(events_of(level)).try_init(),
+    let installed = match format {
+        LogFormat::Text => filtered.with(layer).try_init(),
+        LogFormat::Json => filtered.with(layer.json()).try_init(),
     };
+    if installed.is_ok() {
+        *LEVEL.lock() = Some((level, handle));
+    }
     Ok(())
+}
+
+/// The level in force, after it is set to `wanted`. `None` if an embedding program decides.
+pub(crate) fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
+    let mut level = LEVEL.lock();
+    let (level, handle) = level.as_mut()?;
+    if let Some(wanted) = wanted {
+        handle.reload(events_of(wanted)).ok()?;
+        *level = wanted;
+    }
+    Some(*level)
 }
 
 /// The events that a level lets through.

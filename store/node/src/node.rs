@@ -50,6 +50,11 @@ pub trait Hooks: Send + Sync + 'static {
     /// What an applied entry did, if the shards are told to observe.
     fn observed(&self, _observed: &Observed) {}
 
+    /// Whether [`Hooks::observed`] is to hear of all writes now.
+    fn wants_writes(&self) -> bool {
+        false
+    }
+
     /// A replica was found damaged and takes no further part.
     fn damaged(&self, _group: GroupId, _peer: PeerId) {}
 }

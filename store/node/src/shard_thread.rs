@@ -126,6 +126,10 @@ impl<S: StateMachine> ShardThread<S> {
             if events.is_empty() {
                 continue;
             }
+            events
+                .iter()
+                .for_each(|event| self.directory.timeline().on_event(event, now));
+            self.shard.set_observe_writes(self.hooks.wants_writes());
             let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
             let effects = self.shard.run_once(&mut events, now, &reader);
             if self.carry_out(effects).is_err() {
@@ -165,6 +169,12 @@ impl<S: StateMachine> ShardThread<S> {
                 if self.damaged.insert(group) {
                     self.metrics.damaged_regions.inc();
                 }
+                self.directory.timeline().record(
+                    group,
+                    "damage",
+                    error.to_string(),
+                    self.env.now(),
+                );
                 self.hooks.damaged(group, peer);
             }
             Effect::Publish(change) => self.publish(&change),
@@ -203,6 +213,7 @@ impl<S: StateMachine> ShardThread<S> {
         {
             self.metrics.damaged_regions.dec();
         }
+        self.directory.timeline().on_change(change, self.env.now());
         self.directory.apply(change);
         self.hooks.region_changed(change);
     }

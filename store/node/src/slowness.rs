@@ -81,6 +81,11 @@ impl Latencies {
         self.syncs.count(latency);
     }
 
+    /// Of all syncs so far.
+    pub(crate) fn sync_p99(&self) -> Duration {
+        percentile_99(&self.syncs.counts())
+    }
+
     /// The age of the sync under way.
     fn sync_age(&self, now: Duration) -> Option<Duration> {
         let began = self.sync_began_us.load(Ordering::Relaxed).checked_sub(1)?;

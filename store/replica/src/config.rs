@@ -68,6 +68,8 @@ pub struct ShardConfig {
     pub leader_priority: LeaderPriority,
     /// Whether [`crate::Effects::observed`] is filled. Default false.
     pub observe: bool,
+    /// Whether it is filled with all writes. Default false.
+    pub observe_writes: bool,
     /// Whether the log was ever found damaged below what was acknowledged: peers may have lived
     /// here of which nothing is left (`shard/creation.rs`). Default false.
     pub log_was_damaged: bool,
@@ -105,6 +107,7 @@ impl ShardConfig {
             merge_patience_ticks: 100,
             leader_priority: LeaderPriority::Normal,
             observe: false,
+            observe_writes: false,
             log_was_damaged: false,
         }
     }

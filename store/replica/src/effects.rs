@@ -9,7 +9,7 @@ use tinykv_raft::{EntryId, Fetch, GroupId, PeerId, SnapshotMetadata, StepError, 
 use tinykv_wal::Batch;
 
 use crate::event::{LocalMessage, PeerMessage};
-use crate::machine::{KeyRange, Observation, ReadError};
+use crate::machine::{KeyRange, Observation, ReadError, Write};
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
@@ -208,6 +208,8 @@ pub struct Observed {
     pub entry: EntryId,
     /// In order.
     pub events: Vec<Observation>,
+    /// Its writes, while the shard is told to observe them.
+    pub writes: Vec<Write>,
 }
 
 /// Entries to read from the log; answered by [`crate::Event::EntriesFetched`].

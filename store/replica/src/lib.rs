@@ -167,7 +167,7 @@ pub use event::{
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
 pub use machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, ReadError, Reader,
-    StateMachine,
+    StateMachine, Write,
 };
 pub use merge::{Absorbed, Freeze, MergePhase, MergeStatus, MergeTarget, Merges};
 pub use outcome::{

@@ -141,9 +141,14 @@ pub(crate) struct Staged {
     pub(crate) observed: Vec<Observation>,
 }
 
-pub(crate) enum Write {
+/// A change that a command makes to the engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// A key gets a value.
     Put(Bytes, Bytes),
+    /// A key is removed.
     Delete(Bytes),
+    /// All keys of a range are removed.
     DeleteRange(KeyRange),
 }
 

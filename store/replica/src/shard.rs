@@ -89,6 +89,11 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
+    /// Sets [`ShardConfig::observe_writes`] for the next runs.
+    pub fn set_observe_writes(&mut self, is_on: bool) {
+        self.config.observe_writes = is_on;
+    }
+
     /// Takes all events and says what is to be done. `now` is the monotonic clock, read by the
     /// shell just before; it never goes back.
     pub fn run_once(

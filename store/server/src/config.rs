@@ -95,6 +95,18 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
     pub lease_reads: Switch,
 
+    /// Milliseconds from which a call is written to the log as slow
+    #[arg(long, value_name = "MS", default_value_t = 500)]
+    pub slow_log_ms: u64,
+
+    /// OpenTelemetry collector that gets traces of calls by gRPC, usually at port 4317 [default: none]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub otlp_endpoint: Option<Address>,
+
+    /// Trace one request in so many, and every slow one
+    #[arg(long, value_name = "N", default_value = "100")]
+    pub trace_one_in: std::num::NonZeroU64,
+
     /// Location labels of this store: KEY=VALUE, separated by commas
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Vec<Label>,

@@ -12,6 +12,7 @@
 //! * [`admission`], [`service`]: the calls of clients. Messages of the wire stop here.
 //! * `raw_locks`: transactions on raw keys of several regions.
 //! * `own_regions`: what the server for Redis's clients, `tinykv-redis`, is told by its own store.
+//! * `activity`: latencies, the slow log and traces of calls. `watchers`: streams of the writes to a range.
 //! * `backups`, `cloning`: the coordination of backups and their schedule; the directories of clones.
 //! * [`check`]: whether all replicas of a region hold the same.
 //! * [`expiry`]: expired values leave the disk.
@@ -67,11 +68,13 @@ pub mod placement;
 pub mod platform;
 pub mod reporting;
 
+mod activity;
 mod backups;
 pub mod check;
 mod cloning;
 pub mod expiry;
 pub mod probe;
+mod watchers;
 
 pub mod offline;
 

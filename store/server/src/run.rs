@@ -1,7 +1,7 @@
 //! A store's life: who it is, what it finds, serving, reporting, and an orderly end.
 
-mod copies;
 mod join;
+mod services;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -28,6 +28,7 @@ use tinykv_node::server::{self, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
 use tinykv_node::transport::Resolver;
+use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
 use tinykv_redis::{RespServer, ServerParts};
 use tinykv_replica::{ShardConfig, StoreId};
@@ -218,7 +219,8 @@ impl Store {
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
-        let services = copies::routes(&calls, &reporting, &settings, process)
+        let services = services::routes(&calls, &reporting, &settings, process)?
+            .add_service(ProcessServer::new(node.handle()))
             .add_service(service::check::server(checker.clone()))
             .add_service(node.peer_service().into_server())
             .add_service(health_service);

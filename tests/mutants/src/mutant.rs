@@ -110,6 +110,8 @@ pub enum Mutant {
     RawLockOverwritten,
     /// A read does not wait for the lock on a raw key.
     RawLockOverlooked,
+    /// A read in the lease sees only what is flushed. It needs no fault to show.
+    StaleRead,
     /// A backup leaves out a key that is still locked by a committed transaction.
     BackupOverlooksLock,
     /// A backup keeps a file that lacks a version which was too new for the backup before.
@@ -266,6 +268,7 @@ impl Mutant {
         Mutant::ReadersUnnoticed,
         Mutant::RawLockOverwritten,
         Mutant::RawLockOverlooked,
+        Mutant::StaleRead,
         Mutant::BackupOverlooksLock,
         Mutant::BackupKeepsOutdatedFile,
         Mutant::LostRawLockPrepared,
@@ -367,6 +370,7 @@ impl Mutant {
             | Mutant::ReadersUnnoticed => "T1, C5",
             Mutant::RawLockOverwritten => "C1, C6",
             Mutant::BackupOverlooksLock | Mutant::BackupKeepsOutdatedFile => "B2",
+            Mutant::StaleRead => "C1",
             Mutant::RawLockOverlooked => "C1, C6",
             Mutant::LostRawLockPrepared => "C1, C6",
             Mutant::RawRecordForgottenEarly => "C1, C6",

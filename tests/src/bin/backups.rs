@@ -57,9 +57,10 @@ async fn run(mib: u64) -> Outcome<()> {
     let first = cluster.json(&format!("backup list {}", place.path().display()))[0].clone();
     let changed = (number(&first["regions"]) / 100.0).ceil() as u64;
     for region in 0..changed {
-        client
-            .put(key((2 * region + 1) * mib * 512 / changed), "changed")
-            .await?;
+        cluster.json(&format!(
+            "put {} changed",
+            key((2 * region + 1) * mib * 512 / changed)
+        ));
     }
     let second = cluster.json(&format!("{create} --one-moment --wait"));
     let share = 100.0 * number(&second["written_bytes"]) / number(&first["written_bytes"]);
@@ -111,7 +112,7 @@ async fn fill(client: &RawClient, mib: u64) {
         let (client, pairs) = (
             client.clone(),
             (0..1024)
-                .map(|at| (key(batch * 1024 + at), value()))
+                .map(|at| (key(batch * 1024 + at).into(), value()))
                 .collect::<Vec<_>>(),
         );
         calls.spawn(async move { while client.batch_put(pairs.clone()).await.is_err() {} });
@@ -169,8 +170,8 @@ fn table_mib(cluster: &Cluster) -> Outcome<(u64, u64)> {
     Ok((bytes[0] >> 20, bytes[1] >> 20))
 }
 
-fn key(number: u64) -> Bytes {
-    format!("data/{number:012}").into()
+fn key(number: u64) -> String {
+    format!("data/{number:012}")
 }
 
 fn number(value: &Value) -> f64 {

@@ -54,16 +54,27 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Administrator, "tinykv.backup.Clones", "Manage"),
     (Administrator, "tinykv.check.Check", "CheckRegion"),
     (Process, "tinykv.check.Check", "ReplicaSum"),
+    (Administrator, "tinykv.explain.Process", "Examine Timeline"),
+    (Process, "tinykv.explain.Activity", "Sample"),
+    (User, "tinykv.explain.Activity", "OldLocks"),
     (Process, "tinykv.peer.Peer", "Deliver SendSnapshot"),
     (Process, "tinykv.placement.Members", "Greet Join Register"),
-    (User, "tinykv.placement.Placement", "Overview ListOperators"),
+    (
+        User,
+        "tinykv.placement.Placement",
+        "Overview ListOperators Explain",
+    ),
     (
         Administrator,
         "tinykv.placement.Placement",
         "AddOperator CancelOperator Configure Drain EvictLeaders Scatter LabelStore \
-     ChangeMembers KeepPrefix RemoveTombstones Backups",
+     ChangeMembers KeepPrefix RemoveTombstones Backups Simulate",
     ),
-    (Process, "tinykv.placement.Placement", "ReportLockWaits"),
+    (
+        Process,
+        "tinykv.placement.Placement",
+        "ReportLockWaits Dashboard",
+    ),
     (Administrator, "tinykv.security.Access", "GetPolicy"),
     (User, "tinykv.security.Protection", "Describe"),
     (Process, "tinykv.store.Store", "RawLocking"),
@@ -82,6 +93,7 @@ macro_rules! rows {
     };
 }
 
+#[expect(clippy::needless_update, reason = "a row may name all fields")]
 fn table() -> Vec<Row> {
     const KEY: Bytes = Bytes::from_static(b"a/1");
     let range = || {
@@ -155,6 +167,10 @@ fn table() -> Vec<Row> {
         Writer RawWrite store::RawWriteRequest { command: step(Change::Remove) }
         Writer RawWrite store::RawWriteRequest { mutations: [store::RawMutation { key: KEY, ..Default::default() }] }
     });
+    all.extend(rows! { "tinykv.store.Changes":
+        Reader Watch store::WatchRequest { start_key: "a/", end_key: "a0" }
+        Administrator Watch store::WatchRequest { start_key: "a/" }
+    });
     all.extend(rows! { "tinykv.security.Access":
         Administrator ChangePolicy security::ChangePolicyRequest { steps: r#"[{"add":{"user":"new"}}]"# }
     });
@@ -198,8 +214,10 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
         let mut channels = BTreeMap::new();
         for (path, need, message) in table() {
             let addresses = match path.split(['.', '/']).rev().nth(1) {
-                Some("Tikv" | "Store" | "Check" | "Backup") => vec![store],
-                Some("Peer" | "Protection" | "Health" | "Clones") => vec![store, member],
+                Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes") => vec![store],
+                Some("Peer" | "Protection" | "Health" | "Clones" | "Process") => {
+                    vec![store, member]
+                }
                 _ => vec![member],
             };
             for address in addresses {
@@ -227,15 +245,15 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
             (member, "/health", Stranger),
             (member, "/metrics", User),
             (member, "/pd/api/v1/regions", User),
+            (member, "/dashboard", Administrator),
+            (member, "/dashboard/events?ends-at-once", Administrator),
         ] {
-            let outcome = match page(&caller.credentials, address, path)
-                .await
-                .split(' ')
-                .nth(1)
-            {
+            let answer = page(&caller.credentials, address, path).await;
+            let outcome = match answer.split(' ').nth(1) {
                 None => Outcome::Disconnected,
+                Some("403") if answer.contains("admin") => Outcome::Forbidden,
                 Some("401" | "403") => Outcome::Unauthenticated,
-                Some("200" | "503") => Outcome::Served,
+                Some("200" | "400" | "503") => Outcome::Served,
                 Some(other) => panic!("{path}: {other}"),
             };
             assert_eq!(outcome, caller.expects(need), "{path} by {}", caller.name);

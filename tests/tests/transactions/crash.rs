@@ -120,6 +120,22 @@ fn operators_see_locks_and_remove_those_of_the_dead() {
     });
 }
 
+#[test]
+fn status_names_old_locks() {
+    with_cluster(async |cluster, client| {
+        lock(
+            cluster,
+            client.now().await?.before(Duration::from_secs(120)),
+            PRIMARY,
+        )
+        .await;
+        cluster.until(&["status"], |status| {
+            status.contains("held 1 lock for over a minute")
+        });
+        Ok(())
+    });
+}
+
 /// Locks a key as the first half of a commit does.
 pub(crate) async fn lock(cluster: &Cluster, start: Timestamp, key: &'static str) {
     let (mut store, context) = leader(cluster, key).await;

@@ -71,11 +71,14 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     warm_up: u32,
     /// Calls that begin each second, whether or not earlier ones have ended [default: as fast as possible]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", default_value_if("check", "true", "1000"))]
     rate: Option<NonZeroU32>,
     /// Keep the keys, so that the next run does not have to write them again
     #[arg(long)]
     keep: bool,
+    /// Print PASS if the cluster keeps up with --rate [default: 1000] without an error and with p99 below 500 ms; else FAIL
+    #[arg(long)]
+    check: bool,
 }
 
 impl Bench {
@@ -95,8 +98,17 @@ impl Bench {
                 transactions.destroy_range(PREFIX, PREFIX_END).await?;
             }
         }
-        outcome?.print(global.output());
-        Ok(())
+        let mut report = outcome?;
+        report.passed = self
+            .rate
+            .filter(|_| self.check)
+            .map(|rate| report.keeps_up(rate.get()));
+        report.print(global.output());
+        if report.passed == Some(false) {
+            Err(Failure::Quiet)
+        } else {
+            Ok(())
+        }
     }
 
     async fn connect(&self, global: &Global) -> Result<Clients, Failure> {
@@ -157,6 +169,7 @@ impl Bench {
             calls_per_second: measured.count() as f64 / seconds,
             latencies: measured.latencies(),
             errors: measured.errors(),
+            passed: None,
             stores: stores::since(&before, taken),
         })
     }

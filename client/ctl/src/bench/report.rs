@@ -19,6 +19,9 @@ pub(super) struct Report {
     pub(super) latencies: Vec<Latency>,
     pub(super) errors: Vec<Failures>,
     pub(super) stores: Vec<Taken>,
+    /// The verdict of `--check`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) passed: Option<bool>,
 }
 
 fn name<S: serde::Serializer>(workload: &Workload, out: S) -> Result<S::Ok, S::Error> {
@@ -46,6 +49,12 @@ fn millis(micros: u64) -> String {
 }
 
 impl Report {
+    pub(super) fn keeps_up(&self, rate: u32) -> bool {
+        self.errors.is_empty()
+            && self.calls_per_second >= 0.9 * f64::from(rate)
+            && self.latencies.iter().all(|it| it.p99_us < 500_000)
+    }
+
     pub(super) fn print(&self, output: Output) {
         if output == Output::Json {
             return output::json(self);
@@ -90,6 +99,9 @@ impl Report {
                     output::size(store.resident_bytes),
                 ]
             });
+        }
+        if let Some(passed) = self.passed {
+            output::line(if passed { "PASS" } else { "FAIL" });
         }
     }
 }

@@ -251,8 +251,5 @@ async fn manage(parent: &Process, request: &ManageRequest) -> Result<Vec<ClonePr
     let answer = ClonesClient::new(parent.channel.clone())
         .manage(request.clone())
         .await;
-    Ok(answer
-        .map_err(|status| parent.failure(&status))?
-        .into_inner()
-        .processes)
+    Ok(parent.answer(answer)?.processes)
 }

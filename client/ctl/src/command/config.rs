@@ -2,10 +2,11 @@
 
 use clap::Subcommand;
 use serde::Serialize;
-use tinykv_proto::placement::ConfigureRequest;
+use tinykv_proto::placement::{self, ConfigureRequest};
 
 use crate::output;
 
+use super::simulate::{Change, forecast};
 use super::{Failure, Global};
 
 #[derive(Debug, Subcommand)]
@@ -20,6 +21,9 @@ pub(crate) enum ConfigCommand {
         /// Value, as in `config show`
         #[arg(value_name = "VALUE")]
         value: String,
+        /// Only show what would move
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -38,7 +42,12 @@ impl ConfigCommand {
                 let sentence = "name a setting: `config show` lists them";
                 return Err(Failure::Refused(sentence.to_owned()));
             }
-            ConfigCommand::Set { name, value } => (name, value),
+            ConfigCommand::Set {
+                name,
+                value,
+                dry_run: true,
+            } => return forecast(global, Change::Set(placement::Setting { name, value })).await,
+            ConfigCommand::Set { name, value, .. } => (name, value),
         };
         let request = ConfigureRequest {
             name,

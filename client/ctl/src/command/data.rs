@@ -176,28 +176,42 @@ pub(crate) struct Del {
     #[arg(required_unless_present = "prefix")]
     keys: Vec<String>,
     /// Delete all keys with this prefix (an empty prefix: all keys); needs --yes
-    #[arg(long, value_name = "KEY", conflicts_with = "keys", requires = "yes")]
-    prefix: Option<String>,
+    #[arg(long, requires = "sure", value_name = "KEY", num_args = 0..=1)]
+    prefix: Option<Vec<String>>,
     /// Confirm the deletion
-    #[arg(long)]
+    #[arg(long, group = "sure")]
     yes: bool,
+    /// Only count the keys
+    #[arg(long, group = "sure")]
+    dry_run: bool,
 }
 
 impl Del {
     /// Prints how many of the keys were there; of a prefix, just before.
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        if let Some(prefix) = &self.prefix {
+        if let Some(behind) = &self.prefix {
+            // Users of etcdctl put the key before the flag.
+            let (([prefix], []) | ([], [prefix])) = (&behind[..], &self.keys[..]) else {
+                return Err(Failure::Refused(
+                    "--prefix takes exactly one key".to_owned(),
+                ));
+            };
             let lower = global.key(prefix)?;
             let upper = prefix_end(&lower);
             let client = connect(global);
             let count = client.count(lower.clone(), upper.clone()).await?;
-            client.delete_range(lower, upper).await?;
+            if !self.dry_run {
+                client.delete_range(lower, upper).await?;
+            }
             global.answer(&json!({ "deleted": count }), &count.to_string());
             return Ok(());
         }
         let keys = global.keys(&self.keys)?;
         let client = connect(global);
-        let count = client.remove(keys).await?;
+        let count = match self.dry_run {
+            true => client.batch_get(keys).await?.len() as u64,
+            false => client.remove(keys).await?,
+        };
         global.answer(&json!({ "deleted": count }), &count.to_string());
         Ok(())
     }
@@ -361,7 +375,7 @@ pub(super) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u
 }
 
 /// Values are printed as they are unless hexadecimal is asked for.
-fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
+pub(super) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
     match format {
         Format::Escaped | Format::Raw => value.to_vec(),
         Format::Hex => format.print(value),
@@ -369,7 +383,7 @@ fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
 }
 
 /// The end of the keys that begin with a prefix; empty if there is none.
-fn prefix_end(prefix: &[u8]) -> Bytes {
+pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {

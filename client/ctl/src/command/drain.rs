@@ -7,7 +7,8 @@ use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_proto::placement::{DrainRequest, Leaving};
 
-use super::watch::{Stage, watch};
+use super::simulate::{Change, forecast};
+use super::wait::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `store drain`.
@@ -19,6 +20,9 @@ pub(crate) struct Drain {
     /// Wait until the store has left the cluster and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
+    /// Only show what would move
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Flags of `store cancel-drain`.
@@ -45,6 +49,9 @@ struct Progress {
 
 impl Drain {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.dry_run {
+            return forecast(global, Change::RemoveStore(self.id)).await;
+        }
         let (link, id) = (global.link(), self.id);
         let mut progress = ask(&link, id, Leaving::Begin).await?;
         if self.wait {

@@ -4,7 +4,8 @@ use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
 
-use super::watch::{Stage, watch};
+use super::simulate::{Change, forecast};
+use super::wait::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `store evict-leader`.
@@ -16,6 +17,9 @@ pub(crate) struct EvictLeader {
     /// Wait until no leader is left on the store and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
+    /// Only show what would move
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Flags of `store cancel-evict-leader`.
@@ -37,6 +41,9 @@ struct Progress {
 
 impl EvictLeader {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.dry_run {
+            return forecast(global, Change::EvictLeaders(self.id)).await;
+        }
         let (link, id) = (global.link(), self.id);
         let mut progress = ask(&link, id, Eviction::Begin).await?;
         if self.wait {

@@ -4,6 +4,7 @@ use serde::Serialize;
 use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::LabelStoreRequest;
 
+use super::simulate::{Change, forecast};
 use super::{Failure, Global};
 
 /// Flags of `store label`.
@@ -14,11 +15,14 @@ region as far apart as the labels allow; the setting isolation_level names the l
 must never share. Labels given to a store at its start (--labels) replace those of the same name.")]
 pub(crate) struct Label {
     /// Store id
-    #[arg(value_name = "STORE")]
+    #[arg(value_name = "STORE", value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
     /// Labels to set, for example zone=a,host=h1; `rack=` removes a label [default: show the labels]
     #[arg(value_name = "LEVEL=VALUE,…", value_delimiter = ',', value_parser = parse)]
     labels: Vec<(String, String)>,
+    /// Only show what would move
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// The location labels of a store.
@@ -28,7 +32,7 @@ struct Labelled {
     labels: Vec<String>,
 }
 
-fn parse(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((level, value)) if !level.is_empty() => Ok((level.to_owned(), value.to_owned())),
         _ => Err(format!("expected LEVEL=VALUE, not `{text}`")),
@@ -45,6 +49,9 @@ impl Label {
                 .map(|(key, value)| StoreLabel { key, value })
                 .collect(),
         };
+        if self.dry_run {
+            return forecast(global, Change::Label(request)).await;
+        }
         let answer = global.link().call_until_answered(request).await?;
         let labelled = Labelled {
             id: self.id,

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::output::{self, Output};
 use crate::status::{Member, overview_with_probes};
 
-use super::membership::{Add, Remove, Seat, Standing, change};
+use super::membership::{Add, Leader, Remove, Seat, Standing, change};
 use super::{Failure, Global};
 
 #[derive(Debug, Subcommand)]
@@ -17,6 +17,9 @@ pub(crate) enum MemberCommand {
     Add(Add),
     /// Remove a member permanently
     Remove(Remove),
+    /// Change the leader
+    #[command(subcommand)]
+    Leader(Leader),
 }
 
 impl MemberCommand {
@@ -27,6 +30,7 @@ impl MemberCommand {
                 let seats = change(&global.link(), None).await?;
                 print_seats(global.output(), &overview.members, seats);
             }
+            MemberCommand::Leader(leader) => leader.run(global).await?,
             MemberCommand::Add(add) => add.run(global).await?,
             MemberCommand::Remove(remove) => remove.run(global).await?,
         }

@@ -8,7 +8,7 @@ use tinykv_proto::placement::{ChangeMembersRequest, MemberStanding, MemberStatus
 use crate::output::{self, Output};
 use crate::status::address_in;
 
-use super::watch::{Stage, watch};
+use super::wait::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `member add`.
@@ -38,6 +38,16 @@ pub(crate) struct Remove {
     /// Wait until it does not count any more; --timeout says how long
     #[arg(long)]
     wait: bool,
+}
+
+/// The subcommands of `member leader`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum Leader {
+    /// Have another member lead
+    Transfer {
+        /// Its name or its id
+        member: String,
+    },
 }
 
 /// What a member is.
@@ -118,14 +128,7 @@ impl Add {
 impl Remove {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let link = global.link();
-        let seats = change(&link, None).await?;
-        let is_meant = |it: &&Seat| it.name == self.member || it.id.to_string() == self.member;
-        let Some(seat) = seats.iter().find(is_meant) else {
-            return Err(Failure::Refused(format!(
-                "there is no member {} of the placement driver: `member list` shows those there are",
-                self.member
-            )));
-        };
+        let seat = &find(&link, &self.member).await?;
         // Removing a removed member changes nothing.
         let mut seats = change(&link, Some(Change::Remove(seat.id))).await?;
         let name = seat_name(seat);
@@ -145,6 +148,41 @@ impl Remove {
         global.show(&seats, &sentence);
         Ok(())
     }
+}
+
+impl Leader {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (Leader::Transfer { member }, link) = (self, global.link());
+        let seat = find(&link, &member).await?;
+        let (name, began) = (seat_name(&seat), tokio::time::Instant::now());
+        let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == seat.id && it.leader) {
+            true => Stage::Done,
+            false if began.elapsed() > global.call_timeout() => {
+                Stage::CalledOff(format!("{name} does not take over: see `member list`"))
+            }
+            false => Stage::UnderWay(Vec::new()),
+        };
+        let transfer = async || change(&link, Some(Change::TransferTo(seat.id))).await;
+        let seats = watch(
+            global,
+            "it does not lead",
+            "member list",
+            transfer().await?,
+            stage,
+            transfer,
+        )
+        .await?;
+        global.show(&seats, &format!("{name} leads"));
+        Ok(())
+    }
+}
+
+async fn find(link: &Link, member: &str) -> Result<Seat, Failure> {
+    let seat = change(link, None)
+        .await?
+        .into_iter()
+        .find(|it| it.name == member || it.id.to_string() == member);
+    seat.ok_or_else(|| Failure::Refused(format!("there is no member {member} of the placement driver: `member list` shows those there are")))
 }
 
 fn seat_name(seat: &Seat) -> String {

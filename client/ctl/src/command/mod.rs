@@ -1,5 +1,6 @@
 //! The command line: what can be typed, and where it goes.
 
+mod aliases;
 mod auth;
 mod backup;
 mod cert;
@@ -8,15 +9,20 @@ mod clone;
 mod completion;
 mod config;
 mod data;
+mod doctor;
 mod drain;
 mod evict;
+mod examples;
+mod explain;
 mod export;
 mod failure;
+mod global;
 mod grant;
 mod import;
 mod keep;
 mod label;
 mod lifetime;
+mod log_level;
 mod member;
 mod membership;
 mod operate;
@@ -28,30 +34,27 @@ mod region;
 mod restore;
 mod role;
 mod scatter;
+mod simulate;
 mod status;
 mod store;
+mod timeline;
 mod txn;
 mod update;
 mod user;
+mod verify;
+mod wait;
 mod watch;
 
+use std::ffi::OsString;
 use std::time::Duration;
 
-use bytes::Bytes;
-use clap::{Parser, Subcommand};
-use tinykv_client::placement::Link;
-use tinykv_client::{Credentials, TransactionOptions};
+use clap::{FromArgMatches, Parser, Subcommand};
 
 pub(crate) use failure::Failure;
+pub(crate) use global::Global;
 
 use crate::bench::Bench;
-use crate::output::{self, Output};
 use crate::playground::{self, PlaygroundArgs, Report};
-use crate::profile::ProfileArgs;
-use crate::text::Format;
-
-/// How long a call may take by default.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Operate a TinyKV cluster: read and write keys, manage regions and stores, start a playground
 #[derive(Debug, Parser)]
@@ -69,100 +72,22 @@ pub(crate) struct Cli {
     command: Command,
 }
 
-/// Flags of every command.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Global {
-    /// Placement members, host:port, separated by commas [default: the profile's, or else 127.0.0.1:2379]
-    #[arg(
-        short = 'u',
-        long = "placement",
-        value_name = "ADDRESSES",
-        env = "TINYKV_PLACEMENT",
-        value_delimiter = ',',
-        global = true
-    )]
-    pub(crate) placement: Vec<String>,
-    /// Output format [default: table on a terminal, json in a pipe; commands about keys, such as get
-    /// and scan, print plain text in both]
-    #[arg(short, long, value_enum, global = true)]
-    output: Option<Output>,
-    /// How keys are given, and how keys and values are printed
-    #[arg(long, value_enum, default_value_t, global = true)]
-    pub(crate) format: Format,
-    /// Timeout of a call in seconds [default: 10; with --wait: none]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
-    pub(crate) timeout: Option<Duration>,
-    #[command(flatten)]
-    security: ProfileArgs,
-    #[arg(skip)]
-    pub(crate) credentials: Credentials,
-}
-
-impl Global {
-    pub(crate) fn output(&self) -> Output {
-        Output::or_by_terminal(self.output)
-    }
-
-    /// Prints the outcome of a command: as JSON, or in a sentence.
-    pub(crate) fn show(&self, outcome: &impl serde::Serialize, sentence: &str) {
-        match self.output() {
-            Output::Json => output::json(outcome),
-            Output::Table => output::line(sentence),
-        }
-    }
-
-    /// Prints what a command about data tells: as JSON only if that is asked for, as what scripts
-    /// read from a pipe is the bare answer.
-    pub(crate) fn answer(&self, json: &serde_json::Value, text: &str) {
-        match self.wants_json() {
-            true => output::json(json),
-            false => output::line(text),
-        }
-    }
-
-    /// Whether JSON is asked for, and not only the default of a pipe.
-    pub(crate) fn wants_json(&self) -> bool {
-        self.output == Some(Output::Json)
-    }
-
-    /// How long a call may take.
-    pub(crate) fn call_timeout(&self) -> Duration {
-        self.timeout.unwrap_or(CALL_TIMEOUT)
-    }
-
-    /// The link to the placement driver.
-    pub(crate) fn link(&self) -> Link {
-        Link::new_with(
-            &self.placement,
-            self.call_timeout(),
-            self.credentials.clone(),
-        )
-    }
-
-    pub(crate) fn transaction_options(&self) -> TransactionOptions {
-        TransactionOptions::default()
-            .deadline(self.call_timeout())
-            .credentials(self.credentials.clone())
-    }
-
-    /// Reads a key as it was typed.
-    pub(crate) fn key(&self, text: &str) -> Result<Bytes, Failure> {
-        let key = self.format.parse(text).map_err(Failure::Refused)?;
-        Ok(Bytes::from(key))
-    }
-
-    /// Reads several, in this order.
-    pub(crate) fn keys(&self, texts: &[String]) -> Result<Vec<Bytes>, Failure> {
-        texts.iter().map(|text| self.key(text)).collect()
-    }
-}
-
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a cluster on this machine
     Playground(PlaygroundArgs),
     /// Show the state of the cluster; exit code 1 if something is wrong
     Status,
+    /// Check clocks, disks, descriptors, majorities, versions and open ports; exit code 1 on a warning
+    Doctor,
+    /// Show the scheduler's reasons: rules, inputs, scores and the stores that lost
+    Explain(explain::Explain),
+    /// Show what the scheduler would move after a change; nothing is changed
+    #[command(subcommand)]
+    Simulate(simulate::SimulateCommand),
+    /// Show the last events of a region on each store
+    #[command(subcommand)]
+    Timeline(timeline::TimelineCommand),
     /// Write a key
     Put(data::Put),
     /// Read keys
@@ -172,6 +97,8 @@ enum Command {
     Del(data::Del),
     /// Print keys and values in order
     Scan(data::Scan),
+    /// Print the writes to keys as they happen
+    Watch(watch::Watch),
     /// Count keys
     Count(data::Count),
     /// Compute a checksum of keys and values
@@ -204,6 +131,8 @@ enum Command {
     Clone(clone::CloneCommand),
     /// Measure how fast the cluster is
     Bench(Bench),
+    /// Run a workload on keys of its own, and check that its history is linearizable
+    Verify(verify::Verify),
     /// Recover regions that lost a majority of their replicas permanently
     Recover(recover::Recover),
     /// Show, split, merge and move regions
@@ -214,6 +143,9 @@ enum Command {
     /// Show and cancel operators: changes to regions that are in progress
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
+    /// Show the scheduler's rules
+    #[command(subcommand)]
+    Scheduler(explain::SchedulerCommand),
     /// Show, add and remove members of the placement driver
     #[command(subcommand)]
     Member(member::MemberCommand),
@@ -223,6 +155,8 @@ enum Command {
     /// Show and change settings of the cluster
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Show or change the log level of running processes
+    LogLevel(log_level::LogLevel),
     /// Make a certificate authority, and certificates for processes and users
     Cert(cert::Cert),
     /// Manage users, their passwords and their grants
@@ -242,6 +176,17 @@ enum Command {
 }
 
 impl Cli {
+    /// Reads a command line. One that is none of ours may be one of PD's.
+    pub(crate) fn read(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+        let parse = |arguments: &[OsString]| {
+            Cli::from_arg_matches(&examples::command().try_get_matches_from(arguments)?)
+        };
+        parse(arguments).or_else(|error| match aliases::translate(arguments) {
+            Some(ours) if error.use_stderr() => parse(&ours),
+            _ => Err(error),
+        })
+    }
+
     pub(crate) async fn run(mut self) -> Result<(), Failure> {
         // These have to work when the profile's certificate has expired.
         let is_local = matches!(
@@ -266,6 +211,14 @@ impl Cli {
                 playground::run(args, report).await
             }
             Command::Status => status::run(global).await,
+            Command::Doctor => doctor::run(global).await,
+            Command::Explain(it) => it.run(global).await,
+            Command::Simulate(it) => it.run(global).await,
+            Command::Timeline(it) => it.run(global).await,
+            Command::Watch(it) => it.run(global).await,
+            Command::Verify(it) => it.run(global).await,
+            Command::Scheduler(it) => it.run(global).await,
+            Command::LogLevel(it) => it.run(global).await,
             Command::Put(put) => put.run(global).await,
             Command::Bench(bench) => bench.run(global).await,
             Command::Get(get) => get.run(global).await,

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::output;
 use crate::status::{Operator, Region, overview_with_regions};
 
+use super::simulate::{Change, forecast};
 use super::{Failure, Global, operator};
 
 /// How often an operator is looked at.
@@ -37,12 +38,15 @@ pub(crate) struct Which {
     key: Option<String>,
 }
 
-/// Whether to wait for the end.
+/// Whether to wait for the end, or not to begin.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Waiting {
     /// Wait until it is done and show the steps, up to --timeout
     #[arg(long)]
     wait: bool,
+    /// Only show the steps
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Flags of `region split`.
@@ -219,6 +223,9 @@ async fn give(
     request: AddOperatorRequest,
     waiting: Waiting,
 ) -> Result<(), Failure> {
+    if waiting.dry_run {
+        return forecast(global, Change::Operator(request)).await;
+    }
     let link = global.link();
     let answer = link.call_until_answered(request.clone()).await?;
     let begun = Operator::of(&answer.operator.unwrap_or_default());

@@ -54,6 +54,9 @@ pub(crate) struct List {
     /// List only regions with a peer on this store
     #[arg(long, value_name = "ID")]
     store: Option<u64>,
+    /// List only regions that lack a leader or a replica
+    #[arg(long)]
+    incomplete: bool,
     /// Maximum number of regions
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -129,6 +132,7 @@ impl List {
                     .store
                     .is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
         });
+        regions.retain(|region| !(self.incomplete && region.complete));
         regions.truncate(self.limit.unwrap_or(usize::MAX));
         print(global.output(), &regions);
         Ok(())

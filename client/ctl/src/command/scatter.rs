@@ -6,7 +6,7 @@ use serde::Serialize;
 use tinykv_proto::placement::ScatterRequest;
 use tokio::time::Instant;
 
-use super::watch::{Stage, watch};
+use super::wait::{Stage, watch};
 use super::{Failure, Global};
 
 /// Flags of `region scatter`.

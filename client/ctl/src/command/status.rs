@@ -1,15 +1,49 @@
 //! `status`: the cluster on one screen.
 
+use std::time::Duration;
+
+use futures::future::join_all;
+use tinykv_proto::explain::OldLocksRequest;
+use tinykv_proto::explain::activity_client::ActivityClient;
+
 use crate::output::{self, Output};
+use crate::processes;
 use crate::protection;
 use crate::status::{Overview, overview_with_probes};
 
 use super::{Failure, Global};
 
+/// Operators that fit on the screen.
+const OPERATORS_MAX: usize = 5;
+
+/// A disk that fills sooner is named.
+const DISK_MS_MIN: u64 = 86_400_000;
+
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     let mut overview = overview_with_probes(&global.link()).await?;
-    let warnings = protection::warnings(&overview, &global.credentials).await;
+    let (warnings, old_locks) = tokio::join!(
+        protection::warnings(&overview, &global.credentials),
+        old_locks(&overview, global)
+    );
     overview.notes.extend(warnings);
+    if old_locks > 0 {
+        let locks = output::count(old_locks, "lock");
+        overview.notes.push(format!(
+            "transactions have held {locks} for over a minute: see `tinykv-ctl txn locks`"
+        ));
+    }
+    for store in &overview.stores {
+        if let Some(time) = store
+            .full_in_ms
+            .filter(|ms| *ms < DISK_MS_MIN)
+            .map(output::duration)
+        {
+            overview.notes.push(format!(
+                "the disk of store {} is full in {time} at the recent rate",
+                store.id
+            ));
+        }
+    }
     match global.output() {
         Output::Json => output::json(&overview),
         Output::Table => print(&overview),
@@ -21,6 +55,23 @@ pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     }
 }
 
+async fn old_locks(overview: &Overview, global: &Global) -> u64 {
+    let stores = processes::all(overview, &global.credentials, Duration::from_secs(2))
+        .into_iter()
+        .filter(|it| it.store.is_some());
+    let answers = join_all(stores.map(async |it| {
+        ActivityClient::new(it.channel)
+            .old_locks(OldLocksRequest {})
+            .await
+    }))
+    .await;
+    answers
+        .into_iter()
+        .flatten()
+        .map(|it| it.get_ref().count)
+        .sum()
+}
+
 fn print(overview: &Overview) {
     let health = if overview.healthy {
         "healthy"
@@ -28,8 +79,8 @@ fn print(overview: &Overview) {
         "NOT HEALTHY"
     };
     output::line(&format!("cluster {} is {health}", overview.cluster_id));
-    for problem in &overview.problems {
-        output::line(&format!("  ! {problem}"));
+    for (problem, command) in overview.problems.iter().zip(&overview.commands) {
+        output::line(&format!("  ! {problem}\n    $ {command}"));
     }
     for note in &overview.notes {
         output::line(&format!("  - {note}"));
@@ -52,6 +103,12 @@ fn print(overview: &Overview) {
     super::store::print(Output::Table, &overview.stores);
     if !overview.operators.is_empty() {
         output::line("");
-        super::operator::print(Output::Table, &overview.operators);
+        let (shown, rest) = overview
+            .operators
+            .split_at(overview.operators.len().min(OPERATORS_MAX));
+        super::operator::print(Output::Table, shown);
+        if !rest.is_empty() {
+            output::line(&format!(" and {} more: see `operator list`", rest.len()));
+        }
     }
 }

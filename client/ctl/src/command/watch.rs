@@ -1,66 +1,197 @@
-//! Waiting for what a store comes to, with `--wait`.
-//!
-//! The work belongs to the cluster: it continues when the command ends. What is left
-//! is shown on standard error as it becomes less, and what keeps it from that.
+//! `watch`: listens to all stores, and prints the first report of each log entry.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use futures::future::join_all;
+use futures::stream::{self, LocalBoxStream, SelectAll, StreamExt};
+use serde_json::json;
+use tinykv_proto::store::changes_client::ChangesClient;
+use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
+use tonic::{Code, Status, Streaming};
 
+use super::data::{prefix_end, value_text};
 use super::{Failure, Global};
 use crate::output;
+use crate::processes::{self, Process};
+use crate::records::WrittenRecord;
+use crate::status::overview;
+use crate::text::escaped;
 
-/// How often placement is asked for the progress.
-const POLL: Duration = Duration::from_millis(500);
+/// How often new and restarted stores are looked for.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far something is that is waited for.
-pub(super) enum Stage {
-    /// It is done.
-    Done,
-    /// It goes on: what is left, then what blocks it, a line each.
-    UnderWay(Vec<String>),
-    /// It will not be done: why.
-    CalledOff(String),
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The writes to one key come in their order. Expiry and the keys of transactions are not shown."
+)]
+pub(super) struct Watch {
+    /// Key, in the format of --format
+    key: String,
+    /// Watch all keys with this prefix
+    #[arg(long)]
+    prefix: bool,
+    /// End after so many writes
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
 }
 
-impl Stage {
-    /// It goes on with what is `left`, unless something blocks it.
-    pub(super) fn blocked(left: String, by: &[String]) -> Stage {
-        let by = by.iter().map(|by| format!("blocked: {by}"));
-        Stage::UnderWay(std::iter::once(left).chain(by).collect())
-    }
+enum Heard {
+    /// The stores of the cluster.
+    Stores(Vec<Process>),
+    Entries(Vec<AppliedEntry>),
+    /// A stream has ended, or did not begin.
+    Lost(Box<Process>, Option<Status>),
 }
 
-/// Looks again and again until it is done; `not_yet` begins the sentence that the time is over, and
-/// `see` is the command that shows more.
-pub(super) async fn watch<P>(
-    global: &Global,
-    not_yet: &str,
-    see: &str,
-    mut progress: P,
-    stage: impl Fn(&P) -> Stage,
-    look: impl AsyncFn() -> Result<P, Failure>,
-) -> Result<P, Failure> {
-    let began = Instant::now();
-    let mut shown = Vec::new();
-    loop {
-        let lines = match stage(&progress) {
-            Stage::Done => return Ok(progress),
-            Stage::CalledOff(sentence) => return Err(Failure::Refused(sentence)),
-            Stage::UnderWay(lines) => lines,
+impl Watch {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (start_key, link) = (global.key(&self.key)?, global.link());
+        let end_key = if self.prefix {
+            prefix_end(&start_key)
+        } else {
+            [&start_key[..], &[0]].concat().into()
         };
-        for line in lines.iter().filter(|line| !shown.contains(*line)) {
-            output::note(line);
+        let request = &WatchRequest { start_key, end_key };
+        let stores = async || {
+            let all = processes::all(
+                &overview(&link).await?,
+                &global.credentials,
+                global.call_timeout(),
+            );
+            Ok::<Vec<_>, Failure>(all.into_iter().filter(|it| it.store.is_some()).collect())
+        };
+        let (mut streams, mut followed, mut printed) =
+            (SelectAll::new(), BTreeSet::new(), BTreeMap::new());
+        let mut is_new = |entry: &AppliedEntry| {
+            let last = printed.entry(entry.region_id).or_insert(0);
+            std::mem::replace(last, entry.index.max(*last)) < entry.index
+        };
+        let first = stores().await?;
+        for (store, opened) in first
+            .iter()
+            .zip(join_all(first.iter().map(|it| open(it, request))).await)
+        {
+            match opened {
+                Ok((positions, answers)) => {
+                    positions.iter().for_each(|position| _ = is_new(position));
+                    followed.insert(store.store);
+                    streams.push(follow(store.clone(), answers));
+                }
+                Err(status) => go_on_without(store, &status)?,
+            }
         }
-        shown = lines;
-        let waited = began.elapsed();
-        if global.timeout.is_some_and(|patience| waited >= patience) {
-            let left = shown.first().map_or("", String::as_str);
-            return Err(Failure::Unreachable(format!(
-                "{not_yet} after {waited:.0?}: {left}; it continues, see `{see}`"
-            )));
+        output::note(&format!(
+            "watching {}",
+            output::count(followed.len() as u64, "store")
+        ));
+        let look = |()| async {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            Heard::Stores(stores().await.unwrap_or_default())
+        };
+        streams.push(stream::repeat(()).then(look).boxed_local());
+        let mut left = self.limit.unwrap_or(usize::MAX);
+        while left > 0
+            && let Some(heard) = streams.next().await
+        {
+            match heard {
+                Heard::Stores(all) => streams.extend(
+                    all.into_iter()
+                        .filter(|it| followed.insert(it.store))
+                        .map(|it| rejoin(it, request)),
+                ),
+                Heard::Entries(entries) => {
+                    for change in entries
+                        .iter()
+                        .filter(|it| is_new(it))
+                        .flat_map(|it| &it.changes)
+                        .take(left)
+                    {
+                        print(change, global);
+                        left -= 1;
+                    }
+                }
+                Heard::Lost(store, status) => {
+                    followed.remove(&store.store);
+                    status.map_or(Ok(()), |status| go_on_without(&store, &status))?;
+                }
+            }
         }
-        sleep(POLL).await;
-        progress = look().await?;
+        Ok(())
     }
+}
+
+async fn open(
+    store: &Process,
+    request: &WatchRequest,
+) -> Result<(Vec<AppliedEntry>, Streaming<WatchResponse>), Status> {
+    let mut client = ChangesClient::new(store.channel.clone()).max_decoding_message_size(128 << 20);
+    let mut answers = client.watch(request.clone()).await?.into_inner();
+    Ok((
+        answers.message().await?.unwrap_or_default().entries,
+        answers,
+    ))
+}
+
+fn follow<'a>(store: Process, answers: Streaming<WatchResponse>) -> LocalBoxStream<'a, Heard> {
+    let next = async |state: Option<(Process, Streaming<WatchResponse>)>| {
+        let (store, mut answers) = state?;
+        Some(match answers.message().await {
+            Ok(Some(answer)) => (Heard::Entries(answer.entries), Some((store, answers))),
+            end => (
+                Heard::Lost(store.into(), end.err().or(Some(Status::unavailable("")))),
+                None,
+            ),
+        })
+    };
+    stream::unfold(Some((store, answers)), next).boxed_local()
+}
+
+/// Its positions do not count: other stores may have yet to report the entries before them.
+fn rejoin(store: Process, request: &WatchRequest) -> LocalBoxStream<'_, Heard> {
+    let opened = async move {
+        match open(&store, request).await {
+            Ok((_, answers)) => follow(store, answers),
+            Err(_) => stream::iter([Heard::Lost(store.into(), None)]).boxed_local(),
+        }
+    };
+    stream::once(opened).flatten().boxed_local()
+}
+
+fn go_on_without(store: &Process, status: &Status) -> Result<(), Failure> {
+    if status.code() != Code::Internal
+        && let refused @ Failure::Refused(_) = store.failure(status)
+    {
+        return Err(refused);
+    }
+    output::note(&format!(
+        "{} is away: writes to regions without another replica may be missed",
+        store.name
+    ));
+    Ok(())
+}
+
+/// As etcdctl does: the event, the key and the value, on a line each.
+fn print(
+    KeyChange {
+        key,
+        value,
+        end_key,
+    }: &KeyChange,
+    global: &Global,
+) {
+    let (event, last) = match (value, end_key) {
+        (Some(value), _) => ("PUT", value_text(global.format, value)),
+        (None, Some(end)) => ("DELETE_RANGE", global.format.print(end)),
+        (None, None) => ("DELETE", Vec::new()),
+    };
+    if !global.wants_json() {
+        return output::bytes(&[event.into(), global.format.print(key), last].join(&b'\n'));
+    }
+    let mut line = json!(WrittenRecord::new(key, value.as_deref(), None));
+    line["event"] = event.to_lowercase().into();
+    if let Some(end) = end_key {
+        line["end_key"] = escaped(end).into();
+    }
+    output::line(&line.to_string());
 }

@@ -83,7 +83,7 @@ pub(crate) fn banner(
     frame(
         "the cluster is ready; lines to copy:",
         &lines,
-        "Ctrl-C stops it",
+        &format!("dashboard: {scheme}://{placement}/dashboard\n  Ctrl-C stops it"),
     )
 }
 

@@ -248,7 +248,7 @@ impl Placement for Member {
         match &change {
             Some(Change::Add(_)) => world.seat = Some(("new", vec![Voting, Joining, Invited])),
             Some(Change::Remove(3)) => world.seat = Some(("old", vec![Leaving])),
-            Some(Change::Remove(_)) | None => {}
+            Some(Change::Remove(_) | Change::TransferTo(_)) | None => {}
         }
         let there = members(&world).into_iter();
         let mut told: Vec<placement::MemberStatus> = there

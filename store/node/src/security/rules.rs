@@ -22,14 +22,16 @@ impl Need {
             ("/tinykv.peer.Peer" | "/tinykv.placement.Members", _)
             | ("/tinykv.store.Store", "RawLocking")
             | ("/tinykv.check.Check", "ReplicaSum")
-            | ("/tinykv.placement.Placement", "ReportLockWaits")
+            | ("/tinykv.placement.Placement", "ReportLockWaits" | "Dashboard")
+            | ("/tinykv.explain.Activity", "Sample")
             | (
                 "/pdpb.PD",
                 "Bootstrap" | "AllocID" | "PutStore" | "StoreHeartbeat" | "RegionHeartbeat"
                 | "AskBatchSplit" | "ReportBatchSplit",
             ) => Need::Process,
 
-            ("/tinykv.placement.Placement", "Overview" | "ListOperators") => Need::User,
+            ("/tinykv.placement.Placement", "Overview" | "ListOperators" | "Explain")
+            | ("/tinykv.explain.Activity", "OldLocks") => Need::User,
 
             (
                 "/tinykv.placement.Placement" | "/tinykv.backup.Backup" | "/tinykv.backup.Clones",
@@ -37,11 +39,13 @@ impl Need {
             )
             | ("/tikvpb.Tikv", "SplitRegion")
             | ("/tinykv.check.Check", "CheckRegion")
+            | ("/tinykv.explain.Process" | "/dashboard", _)
+            | ("", "dashboard")
             | ("/pdpb.PD", "UpdateGCSafePoint" | "UpdateServiceGCSafePoint" | "PutClusterConfig") => {
                 Need::Administrator
             }
 
-            ("/tikvpb.Tikv" | "/tinykv.store.Store", _)
+            ("/tikvpb.Tikv" | "/tinykv.store.Store" | "/tinykv.store.Changes", _)
             | ("", "metrics")
             | ("/pd/api/v1", "regions")
             | ("/etcdserverpb.KV", "Range")

@@ -1,5 +1,6 @@
 //! The identity of one connection or request, and the checks made with it.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -193,5 +194,13 @@ fn shown(key: &[u8], if_empty: &str) -> String {
         0 => if_empty.to_owned(),
         1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),
         _ => format!("`{}…`", key[..KEY_BYTES_SHOWN].escape_ascii()),
+    }
+}
+
+/// `NAME@IP`, or the address alone.
+impl fmt::Display for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name().map_or(Ok(()), |name| write!(f, "{name}@"))?;
+        self.address.ip().fmt(f)
     }
 }

@@ -252,6 +252,11 @@ impl<S: StateMachine> Replica<S> {
         state: &RegionState,
         run: &mut Run<'_, S::Reply>,
     ) {
+        let writes = if run.config.observe_writes {
+            staged.writes.clone()
+        } else {
+            Vec::new()
+        };
         self.overlay.commit(staged.writes, &mut run.effects.apply);
         if let Some(machine) = staged.machine {
             self.is_state_dirty = true;
@@ -261,11 +266,12 @@ impl<S: StateMachine> Replica<S> {
             });
             run.announce(RegionChange::Machine(state));
         }
-        if run.config.observe && !staged.observed.is_empty() {
+        if run.config.observe && !staged.observed.is_empty() || !writes.is_empty() {
             run.effects.observed.push(Observed {
                 group: self.group,
                 entry,
                 events: staged.observed,
+                writes,
             });
         }
     }

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tinykv_node::node::Hooks;
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::RegionChange;
+use tinykv_replica::{Observed, RegionChange};
 use tokio::sync::Notify;
+
+use crate::watchers::Watchers;
 
 /// Collects what shards tell, one note per region however often it changes.
 #[derive(Debug, Default)]
@@ -14,6 +16,8 @@ pub struct ChangedRegions {
     changed: Mutex<BTreeSet<GroupId>>,
     damaged: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
+    /// They hear of writes through the same hooks.
+    pub(crate) watchers: Watchers,
 }
 
 impl ChangedRegions {
@@ -40,6 +44,14 @@ impl ChangedRegions {
 }
 
 impl Hooks for ChangedRegions {
+    fn wants_writes(&self) -> bool {
+        !self.watchers.is_empty()
+    }
+
+    fn observed(&self, observed: &Observed) {
+        self.watchers.on_applied(observed);
+    }
+
     fn region_changed(&self, change: &RegionChange) {
         match change {
             RegionChange::Region { state, .. } => self.note(state.region.id),

@@ -9,11 +9,13 @@ use std::time::Duration;
 use tinykv_keys::Asker;
 use tinykv_proto::kvrpcpb::{self as pb, Context};
 use tinykv_proto::{backup, errorpb, store};
+use tinykv_raft::GroupId;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::access::Guarded;
 use super::{Calls, Failed, Told, convert, deadline};
+use crate::activity::Served;
 use crate::checks::Target;
 use crate::limits::{self, Refused};
 use crate::space::Space;
@@ -36,6 +38,9 @@ pub trait Message {
 
 /// A request that the store serves.
 pub trait Call: Message + Guarded {
+    /// Whether it counts in the latencies and the slow log.
+    const IS_TIMED: bool = true;
+
     /// Does what it asks for.
     fn carry_out(
         self,
@@ -76,10 +81,40 @@ impl Calls {
     ) -> Result<C::Response, Status> {
         self.authorize(&call)?;
         let asker = call.asker();
-        match call.carry_out(self, deadline).await {
-            Ok(response) => Ok(response),
-            Err(failed) => failed.tell(asker).map(C::Response::from),
+        let (id, region) = call
+            .context()
+            .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
+        let platform = &self.shared.platform;
+        let mut served = self
+            .shared
+            .activity
+            .get()
+            .filter(|_| C::IS_TIMED)
+            .map(|activity| Served {
+                activity,
+                env: platform.env(),
+                session: self.session.as_ref(),
+                name: C::NAME,
+                id,
+                region,
+                begun: platform.now(),
+                failure: Some("the client has hung up"),
+            });
+        let outcome = call.carry_out(self, deadline).await;
+        if let Some(served) = &mut served {
+            served.failure = outcome.as_ref().err().map(Failed::summary);
         }
+        outcome.or_else(|failed| {
+            if platform.directory().group(region).is_some() {
+                platform.directory().timeline().record(
+                    region,
+                    "refusal",
+                    failed.summary(),
+                    platform.now(),
+                );
+            }
+            failed.tell(asker).map(C::Response::from)
+        })
     }
 }
 

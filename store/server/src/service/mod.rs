@@ -35,7 +35,7 @@ mod tikv;
 mod tikv_calls;
 mod timestamps;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use figures::{Ended, Figures, Kind};
@@ -48,6 +48,7 @@ use tinykv_proto::errorpb;
 use tinykv_replica::{Refusal, StoreId};
 use tonic::Status;
 
+use crate::activity::Activity;
 use crate::admission::Admission;
 use crate::checks::{RegionError, Target, without_dead_leader};
 use crate::clock::PlacementClock;
@@ -90,6 +91,8 @@ struct Shared {
     moments: backup::Moments,
     long_reads: Arc<LongReads>,
     figures: Figures,
+    /// The simulator has none.
+    activity: OnceLock<Arc<Activity>>,
     /// See [`Shares::message_bytes_max`].
     message_bytes_max: usize,
 }
@@ -124,6 +127,28 @@ pub struct Told {
 }
 
 impl Failed {
+    /// A few words without a key, for logs and the timeline.
+    fn summary(&self) -> &'static str {
+        match self {
+            Failed::Refused(_) => "a bad request",
+            Failed::Broken(_) => "damaged data",
+            Failed::Region(error) => match error {
+                RegionError::StoreNotMatch { .. }
+                | RegionError::RegionNotFound { .. }
+                | RegionError::PeerMismatch { .. } => "the peer is not on this store",
+                RegionError::StaleCommand => "a stale command",
+                RegionError::NotLeader { .. } => "this store does not lead",
+                RegionError::EpochNotMatch { .. } | RegionError::KeyNotInRegion { .. } => {
+                    "the client's route is outdated"
+                }
+                RegionError::NotOpen { .. } => "the region waits for its first replicas",
+                RegionError::DiskFull { .. } => "the disk is full",
+                RegionError::Undetermined { .. } => "the outcome is undetermined",
+                RegionError::Busy { reason, .. } | RegionError::Refused { reason } => reason,
+            },
+        }
+    }
+
     /// A response with a region error and, where users of older clients must see it, a text.
     ///
     /// An undetermined write sets both. Clients that know `undetermined_result` look at it;
@@ -170,9 +195,15 @@ impl Calls {
                 lock_waits: Arc::clone(&reporting.lock_waits),
                 long_reads: Arc::clone(&reporting.long_reads),
                 figures: Figures::default(),
+                activity: OnceLock::new(),
                 message_bytes_max: shares.message_bytes_max(),
             }),
         }
+    }
+
+    /// Has all calls recorded from now on.
+    pub(crate) fn record_in(&self, activity: Activity) -> Arc<Activity> {
+        Arc::clone(self.shared.activity.get_or_init(|| Arc::new(activity)))
     }
 
     /// The gRPC services.
@@ -186,6 +217,9 @@ impl Calls {
     /// Adds the calls' figures to a registry.
     pub fn register(&self, registry: &mut Registry) {
         self.shared.figures.register(registry);
+        if let Some(activity) = self.shared.activity.get() {
+            activity.register(registry);
+        }
     }
 
     /// Counts a call by how it ended.

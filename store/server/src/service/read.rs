@@ -198,7 +198,10 @@ impl Calls {
             fits
         };
         let platform = self.shared.platform.as_ref();
-        let snapshot = || platform.lsm().snapshot();
+        let snapshot = || match planted(Mutant::StaleRead) {
+            true => platform.lsm().flushed_snapshot(),
+            false => platform.lsm().snapshot(),
+        };
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
         let snapshot = snapshot.ok()?;

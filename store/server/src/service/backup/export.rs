@@ -25,6 +25,8 @@ const SHARE: f64 = 40.0;
 const BUSY_WRITES: u64 = 100;
 
 impl Call for ExportRegionRequest {
+    const IS_TIMED: bool = false;
+
     async fn carry_out(
         self,
         calls: &Calls,

@@ -43,6 +43,8 @@ const CALL_TIME: Duration = Duration::from_secs(20);
 const EXPIRY_SLACK_MS: u64 = BATCH_TIME_MAX.as_millis() as u64;
 
 impl Call for RestoreFileRequest {
+    const IS_TIMED: bool = false;
+
     async fn carry_out(
         self,
         calls: &Calls,

@@ -1,4 +1,4 @@
-//! The services that copy a store's data: backups and clones.
+//! The services of a store for operators: backups, clones, samples and watchers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,9 +7,13 @@ use tinykv_backup::Cluster;
 use tinykv_client::Credentials;
 use tinykv_client::placement::Link;
 use tinykv_node::clones::{Clones, Parent};
+use tinykv_node::failure::Failure;
 use tinykv_proto::backup::backup_server::BackupServer;
+use tinykv_proto::explain::activity_server::ActivityServer;
+use tinykv_proto::store::changes_server::ChangesServer;
 use tonic::service::Routes;
 
+use crate::activity::{Activity, Samples};
 use crate::backups::Backups;
 use crate::cloning;
 use crate::config::Settings;
@@ -19,13 +23,21 @@ use crate::service::Calls;
 /// How long a backup waits for placement.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Starts the schedule of backups. Returns both services together with those for clients.
+/// Starts the schedule of backups. Returns these services together with those for clients.
 pub(super) fn routes(
     calls: &Calls,
     reporting: &Reporting,
     settings: &Settings,
     (addr, credentials, memory): (SocketAddr, &Credentials, u64),
-) -> Routes {
+) -> Result<Routes, Failure> {
+    let activity = calls.record_in(Activity::new(settings, reporting.store)?);
+    let routes = calls
+        .routes()
+        .add_service(ActivityServer::new(Samples::new(
+            activity,
+            reporting.clone(),
+        )))
+        .add_service(ChangesServer::new(reporting.clone()));
     let link = Link::new_with(
         &super::members(settings),
         CALL_TIME_MAX,
@@ -46,8 +58,7 @@ pub(super) fn routes(
         memory,
         seed: Box::new(move |request, path, _| cloning::seed(&cloned, &reporting, request, path)),
     };
-    calls
-        .routes()
+    Ok(routes
         .add_service(BackupServer::new(backups))
-        .add_service(Clones::server(parent))
+        .add_service(Clones::server(parent)))
 }

@@ -1,0 +1,124 @@
+//! The words that operators of TiKV type, and ours for them.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::CommandFactory;
+
+use super::Cli;
+
+/// `#…` stands for a number, `$…` for any word. Flags may follow.
+const ALIASES: [(&str, &str); 27] = [
+    ("health", "status"),
+    ("region #r", "region show #r"),
+    ("region key $k", "region find $k"),
+    ("region scan", "region list"),
+    ("region split #r --key $k", "region split $k --region #r"),
+    ("region", "region list"),
+    ("split-region -r #r -k $k", "region split $k --region #r"),
+    (
+        "operator add split-region #r --policy=approximate",
+        "region split --region #r",
+    ),
+    ("operator add split-region #r", "region split --region #r"),
+    ("operator add merge-region #r #t", "region merge #r #t"),
+    ("operator add scatter-region #r", "region scatter #r"),
+    (
+        "operator add add-peer #r #s",
+        "region add-peer #r --store #s",
+    ),
+    (
+        "operator add remove-peer #r #s",
+        "region remove-peer #r --store #s",
+    ),
+    (
+        "operator add transfer-peer #r #s #t",
+        "region move #r --from #s --to #t",
+    ),
+    (
+        "operator add transfer-leader #r #s",
+        "region transfer-leader #r --to #s",
+    ),
+    ("operator remove #r", "operator cancel --region #r"),
+    ("operator show", "operator list"),
+    ("store delete #s", "store drain #s"),
+    ("store cancel-delete #s", "store cancel-drain #s"),
+    ("store #s", "explain store #s"),
+    ("store", "store list"),
+    (
+        "scheduler add evict-leader-scheduler #s",
+        "store evict-leader #s",
+    ),
+    ("scheduler show", "scheduler list"),
+    ("hot read", "region hot --read"),
+    ("hot write", "region hot --write"),
+    ("member leader show", "member list"),
+    ("member", "member list"),
+];
+
+/// Our command line for one of PD's.
+pub(super) fn translate(arguments: &[OsString]) -> Option<Vec<OsString>> {
+    let ((program, rest), command) = (arguments.split_first()?, Cli::command());
+    let (mut globals, mut words, mut rest) =
+        (Vec::new(), Vec::new(), rest.iter().map(|it| it.to_str()));
+    while let Some(word) = rest.next() {
+        let word = word?;
+        let name = word.split('=').next()?;
+        let is_named = |flag: &clap::Arg| {
+            flag.get_long().is_some_and(|it| name == format!("--{it}"))
+                || flag.get_short().is_some_and(|it| name == format!("-{it}"))
+        };
+        // Each global flag takes a value.
+        match command.get_arguments().any(is_named) {
+            true if word == name => globals.extend([word, rest.next()??]),
+            true => globals.push(word),
+            false => words.push(word),
+        }
+    }
+    let ours = ALIASES
+        .iter()
+        .find_map(|(theirs, ours)| rewrite(&words, theirs, ours))?;
+    Some(
+        [program.clone()]
+            .into_iter()
+            .chain(globals.into_iter().chain(ours).map(OsString::from))
+            .collect(),
+    )
+}
+
+fn rewrite<'a>(words: &[&'a str], theirs: &str, ours: &'a str) -> Option<Vec<&'a str>> {
+    let (words, flags) = words.split_at_checked(theirs.split(' ').count())?;
+    let typed: BTreeMap<&str, &str> = theirs.split(' ').zip(words.iter().copied()).collect();
+    let fits = typed.iter().all(|(pattern, word)| match &pattern[..1] {
+        "#" => word.parse::<u64>().is_ok(),
+        "$" => true,
+        _ => pattern == word,
+    });
+    let ours = ours
+        .split(' ')
+        .map(|word| typed.get(word).copied().unwrap_or(word));
+    (fits && flags.first().is_none_or(|it| it.starts_with('-')))
+        .then(|| ours.chain(flags.iter().copied()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_alias_is_read_as_our_command() {
+        let read = |line: &str| {
+            let line = format!("ctl -u host:1 {line} --format=raw")
+                .replace("#r", "7")
+                .replace("#s", "8")
+                .replace("#t", "9");
+            format!(
+                "{:?}",
+                Cli::read(&line.split(' ').map(OsString::from).collect::<Vec<_>>()).expect(&line)
+            )
+        };
+        for (theirs, ours) in ALIASES {
+            assert_eq!(read(theirs), read(ours));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The lines of `examples.txt`, each in the help of its command.
+
+use clap::{Command, CommandFactory};
+
+use super::Cli;
+
+const EXAMPLES: &str = include_str!("examples.txt");
+
+/// The command line with its examples.
+pub(super) fn command() -> Command {
+    Cli::command().mut_subcommands(|command| with_examples(command, ""))
+}
+
+fn with_examples(command: Command, parents: &str) -> Command {
+    let path = format!("{parents}{} ", command.get_name());
+    let own = EXAMPLES
+        .lines()
+        .filter(|line| line.starts_with(&path) || *line == path.trim_end());
+    let lines: String = own.flat_map(|line| ["\n  tinykv-ctl ", line]).collect();
+    debug_assert!(!lines.is_empty(), "{path}has no example");
+    let before = command
+        .get_after_help()
+        .map(|text| format!("{text}\n\n"))
+        .unwrap_or_default();
+    command
+        .after_help(format!("{before}Examples:{lines}"))
+        .mut_subcommands(|it| with_examples(it, &path))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_example_can_be_typed() {
+        for line in super::EXAMPLES.lines() {
+            super::command()
+                .no_binary_name(true)
+                .try_get_matches_from(line.split(' '))
+                .expect(line);
+        }
+    }
+}

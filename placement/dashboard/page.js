@@ -1,0 +1,190 @@
+// Fills the page from the cluster's events. Text from the cluster only ever becomes text nodes.
+
+import { SAMPLE_MS, drawHeat, drawLatency } from "./charts.js";
+import { bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
+
+const DAY_MS = 86_400_000;
+const OPERATORS_MAX = 8;
+
+const byId = (id) => document.getElementById(id);
+const choice = (name) => document.querySelector(`[name=${name}]:checked`).value;
+
+let samples = [];
+let cells = [];
+// The cell that the reader has chosen, and the one that is described.
+let pinned, shown;
+
+function tag(name, className, ...children) {
+  const element = Object.assign(document.createElement(name), { className });
+  element.append(...children);
+  return element;
+}
+
+// Leaves equal nodes alone, so that a selection survives the next event.
+function update(parent, children) {
+  children.forEach((child, at) => {
+    const old = parent.childNodes[at];
+    if (!old) parent.append(child);
+    else if (old.cloneNode().isEqualNode(child.cloneNode())) update(old, [...child.childNodes]);
+    else old.replaceWith(child);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
+function say(id, text, className = "") {
+  byId(id).className = className;
+  update(byId(id), [new Text(text)]);
+}
+
+const figure = ([name, value, mood = ""]) => tag("div", "", tag("dt", "", name), tag("dd", mood, value));
+const figures = (id, all) => update(byId(id), all.map(figure));
+const bar = (left, right) => tag("div", "bar", tag("span", "", ...left), right);
+const advice = (text, aside, command) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command));
+
+function showHealth({ problems, since_ms, now_ms, stores, regions }) {
+  const well = `All is well: ${count(stores.length, "store")}, ${count(regions, "region")}`;
+  say("verdict", problems.length ? count(problems.length, "problem") : well, `answer ${problems.length ? "bad" : "good"}`);
+  document.title = problems.length ? `(${problems.length}) TinyKV` : "TinyKV";
+  const since = (ms) => `since ${clock(ms)}, for ${duration(now_ms - ms)}`;
+  update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
+}
+
+function showSafety({ regions, regions_complete, replicas, backup_age_ms, verified_age_ms, backup_error }) {
+  const [lacking, isVerified] = [regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
+  if (lacking) say("risk", `${count(lacking, "region")} without all replicas`, "answer bad");
+  else if (replicas < 2) say("risk", "Yes, with a single disk", "answer warn");
+  else say("risk", `Every key is on ${replicas} stores`, "answer");
+  const age = (ms) => (ms == null ? "none" : `${duration(ms)} old`);
+  figures("safety", [
+    ["complete regions", `${number(regions_complete)} of ${number(regions)}`],
+    ["last backup", age(backup_age_ms)],
+    ["last verified backup", age(verified_age_ms), isVerified ? "good" : "warn"],
+  ]);
+  const advices = [
+    backup_error && [`The last backup failed: ${backup_error}`, "create URL --wait"],
+    backup_age_ms == null && ["Replicas do not undo a wrong delete.", "schedule URL --every 6h --keep 28"],
+    backup_age_ms != null && !isVerified && ["No recent backup was shown to restore.", "verify URL"],
+  ].filter(Boolean);
+  update(byId("backup-advice"), advices.map(([text, command]) => advice(text, "", `tinykv-ctl backup ${command}`)));
+}
+
+function showDisks({ stores }) {
+  const left = (store) => (store.is_full ? 0 : (store.full_in_ms ?? Infinity));
+  const mood = (store) => (left(store) < DAY_MS ? "bad" : left(store) < 7 * DAY_MS ? "warn" : "");
+  const first = stores.filter((it) => left(it) < Infinity).sort((one, other) => left(one) - left(other))[0];
+  if (!first) say("fills", samples.length < 12 ? "The forecast needs a minute" : "Not within 30 days", "answer");
+  else say("fills", `Store ${first.id} ${first.is_full ? "is full" : `in ${duration(left(first))}, at the recent rate`}`, `answer ${mood(first)}`);
+  update(byId("stores"), stores.map((store) => {
+    const meter = tag("div", `meter ${mood(store) || "p50"}`);
+    meter.style.setProperty("--used", `${Math.round(100 - (100 * store.free_bytes) / store.capacity_bytes) || 0}%`);
+    const state = tag("span", `state ${{ up: "good", offline: "warn" }[store.state] ?? "bad"}`, store.state);
+    const held = `${bytes(store.free_bytes)} free · ${count(store.regions, "region")} · leads ${number(store.leaders)}`;
+    const name = [tag("b", "", `Store ${store.id} `), tag("span", "quiet", store.address)];
+    return tag("li", "", bar(name, state), meter, tag("p", "quiet", held));
+  }));
+}
+
+function showOperators({ operators }) {
+  const running = operators.filter((it) => it.state === "running").length;
+  say("moving", running ? count(running, "region") : "Nothing at the moment", "answer");
+  update(byId("operators"), operators.slice(0, OPERATORS_MAX).map(({ id, region, kind, reason, step, state, ms }) => {
+    const until = ms ? `about ${duration(ms)} to go` : "takes longer than expected";
+    const mood = { running: "p50", success: "quiet" }[state] ?? "warn";
+    const when = tag("span", `state ${mood}`, state === "running" ? until : `${state}, ${duration(ms)} ago`);
+    const what = [tag("b", "", `Region ${region} `), step ? `${kind}: ${step}` : kind];
+    return tag("li", "", bar(what, when), tag("p", "quiet", `operator ${id} · ${reason}`));
+  }));
+}
+
+function showCharts() {
+  const [last, kind] = [samples.at(-1), choice("kind")];
+  const to = last?.at_ms ?? Date.now();
+  const from = Math.max(to - choice("minutes") * 60_000, Math.min((samples[0]?.at_ms ?? to) - SAMPLE_MS, to - 60_000));
+  const view = { from, to, samples: samples.filter((sample) => sample.at_ms > from) };
+  if (!view.samples.includes(pinned?.sample)) pinned = undefined;
+  const busy = view.samples.findLast((sample) => sample.bands.length);
+  const chosen = pinned?.band ?? busy?.bands.reduce((most, band) => (band[kind] > most[kind] ? band : most));
+  const at = pinned?.sample ?? last;
+  figures("speed", [
+    ["p50", latency(at?.p50_us), "p50"],
+    ["p99", latency(at?.p99_us), "p99"],
+    [pinned ? `calls/s at ${clock(at.at_ms)}` : "calls/s", number(at?.calls_per_s ?? 0)],
+    ["▲ leader changes", number(view.samples.reduce((sum, it) => sum + it.leader_changes, 0)), "warn"],
+  ]);
+  drawLatency(byId("latency"), view);
+  const heat = drawHeat(byId("heat"), view, kind, chosen);
+  [cells, shown] = [heat.cells, heat.cells.find((cell) => cell.band === chosen)];
+  say("brightest", `${number(heat.brightest)} keys/s`);
+  byId("cell").ariaLive = pinned ? "polite" : "off";
+  figures("cell", !shown ? [["traffic", "none in this time"]] : [
+    [`prefix at ${clock(shown.sample.at_ms)}`, prefix(chosen)],
+    ["keys", `${key(chosen.start) || "first"} to ${key(chosen.end) || "last"}`],
+    [chosen.regions > 1 ? `busiest of ${chosen.regions} regions` : "region", chosen.region],
+    ["leader", `store ${chosen.leader}`],
+    ["reads/s", number(chosen.reads)],
+    ["writes/s", number(chosen.writes)],
+    ["clients", chosen.clients.join(", ") || "not sampled"],
+  ]);
+}
+
+function pinNearest(candidates, x, y) {
+  const outside = (point, from, size) => Math.max(from - point, point - from - size, 0);
+  const distance = ({ box }) => Math.hypot(outside(x, box[0], box[2]), outside(y, box[1], box[3]));
+  pinned = candidates.reduce((best, cell) => (distance(cell) < distance(best) ? cell : best), candidates[0]) ?? shown;
+}
+
+function onKey(event) {
+  const [across, down] = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] }[event.key] ?? [];
+  if (event.key === "Escape") pinned = undefined;
+  else if (shown && down) pinned = [cells[cells.indexOf(shown) + down]].find((it) => it?.sample === shown.sample) ?? shown;
+  else if (shown && across) {
+    const beyond = cells.filter((it) => Math.sign(it.sample.at_ms - shown.sample.at_ms) === across);
+    pinNearest(beyond, shown.box[0], shown.box[1] + shown.box[3] / 2);
+  } else return;
+  event.preventDefault();
+  showCharts();
+}
+
+// Old figures must not pass for the present.
+function showOutage(verdict) {
+  say("live", "not live", "state bad");
+  say("verdict", verdict, "answer bad");
+  update(byId("problems"), [advice("The figures below are the last known ones.", "", "tinykv-ctl status")]);
+  document.querySelector("main").className = "outdated";
+}
+
+function connect() {
+  const events = new EventSource(`dashboard/events?after=${samples.at(-1)?.at_ms ?? 0}`);
+  let silence;
+  const reconnect = () => {
+    clearTimeout(silence);
+    events.close();
+    showOutage("This member does not answer");
+    setTimeout(connect, 2000);
+  };
+  const on = (name, show) => events.addEventListener(name, ({ data }) => {
+    clearTimeout(silence);
+    silence = setTimeout(reconnect, 15_000);
+    show(JSON.parse(data));
+  });
+  events.onerror = reconnect;
+  on("leaderless", () => showOutage("The placement driver has no leader"));
+  on("message", (state) => {
+    samples = [...samples, ...state.samples].slice(-3_600_000 / SAMPLE_MS);
+    say("live", "live", "state good");
+    say("cluster", `cluster ${state.cluster_id}`, "quiet");
+    document.querySelector("main").className = "";
+    for (const show of [showHealth, showSafety, showDisks, showOperators]) show(state);
+    if (state.samples.length) showCharts();
+  });
+}
+
+byId("heat").addEventListener("keydown", onKey);
+byId("heat").addEventListener("click", ({ offsetX, offsetY }) => {
+  pinNearest(cells, offsetX, offsetY);
+  showCharts();
+});
+addEventListener("change", showCharts);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", showCharts);
+new ResizeObserver(showCharts).observe(byId("heat"));
+connect();

@@ -1,0 +1,92 @@
+//! Changes that were wanted and not begun: commands of operators, and repairs that no store can take.
+
+use std::time::Duration;
+
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use super::Coordinator;
+use crate::schedule::{Cluster, Reason, Rule, Scores, blocked};
+use crate::state::Settings;
+
+/// Refusals that are remembered; the oldest goes.
+const REFUSALS_MAX: usize = 256;
+
+/// Blocked repairs of one look. `explain region` works out any other when it is asked.
+const BLOCKED_MAX: usize = 32;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Refused {
+    pub(crate) at: Duration,
+    pub(crate) region: Option<GroupId>,
+    pub(crate) stores: Vec<StoreId>,
+    pub(crate) kind: &'static str,
+    pub(crate) sentence: String,
+    pub(crate) reason: Reason,
+    pub(crate) scores: Scores,
+}
+
+impl Coordinator {
+    /// Oldest first.
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = &Refused> {
+        self.refusals.iter()
+    }
+
+    /// Remembers that an operator's command about a region or some stores was refused.
+    pub(crate) fn refuse(
+        &mut self,
+        kind: &'static str,
+        (region, stores): (Option<GroupId>, Vec<StoreId>),
+        sentence: String,
+        at: Duration,
+    ) {
+        let (reason, scores) = (
+            Reason::new(Rule::Manual, Vec::new()),
+            Scores::new(&self.view, GroupId(0), &[]),
+        );
+        self.remember(Refused {
+            at,
+            region,
+            stores,
+            kind,
+            sentence,
+            reason,
+            scores,
+        });
+    }
+
+    /// Remembers the repairs that are blocked, each once for as long as its reasons stay the same.
+    pub(crate) fn note_blocked(&mut self, settings: &Settings, at: Duration) {
+        let found: Vec<_> = blocked(
+            Cluster::new(&self.view, settings, at),
+            self.view.regions.values(),
+        )
+        .take(BLOCKED_MAX)
+        .collect();
+        for (id, reason) in found {
+            if self
+                .refusals
+                .iter()
+                .rfind(|it| it.region == Some(id))
+                .is_none_or(|last| last.reason != reason)
+            {
+                self.remember(Refused {
+                    at,
+                    region: Some(id),
+                    stores: reason.losers.iter().map(|it| it.store).collect(),
+                    kind: "add-replica",
+                    sentence: "no store can take the peer".to_owned(),
+                    reason,
+                    scores: Scores::new(&self.view, id, &[]),
+                });
+            }
+        }
+    }
+
+    fn remember(&mut self, refused: Refused) {
+        if self.refusals.len() == REFUSALS_MAX {
+            self.refusals.pop_front();
+        }
+        self.refusals.push_back(refused);
+    }
+}

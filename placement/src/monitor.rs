@@ -1,0 +1,153 @@
+//! The last hour of a cluster, as the leader has sampled it: latencies, traffic by key, free space, problems.
+//!
+//! Pure, and in memory only. A member has the samples of the times in which it led.
+
+mod bands;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use serde::Serialize;
+use tinykv_proto::explain::SampleResponse;
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use crate::problems::Problem;
+use crate::view::ClusterView;
+
+/// Time between two samples.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+
+const KEPT_MS: u64 = 3_600_000;
+
+/// A disk's forecast needs a minute of samples, and looks 30 days ahead.
+const FORECAST_SAMPLES_MIN: usize = 12;
+const FORECAST_MS_MAX: f64 = 30.0 * 86_400_000.0;
+
+/// See the module. Times are milliseconds since 1970.
+#[derive(Debug, Default)]
+pub(crate) struct Monitor {
+    samples: VecDeque<Sample>,
+    /// The last known leader of each region.
+    leaders: BTreeMap<GroupId, StoreId>,
+    /// When each problem was first seen, by its id.
+    problems: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Sample {
+    pub(crate) at_ms: u64,
+    calls_per_s: f64,
+    p50_us: Option<u64>,
+    p99_us: Option<u64>,
+    leader_changes: usize,
+    bands: Vec<bands::Band>,
+    #[serde(skip)]
+    free_bytes: BTreeMap<StoreId, u64>,
+}
+
+impl Monitor {
+    pub(crate) fn record(
+        &mut self,
+        view: &ClusterView,
+        answers: &[(StoreId, SampleResponse)],
+        at_ms: u64,
+    ) {
+        let (mut latencies, mut calls_per_s) = (BTreeMap::new(), 0.0);
+        for (_, answer) in answers {
+            for bucket in &answer.latencies {
+                *latencies.entry(bucket.us).or_default() += bucket.calls;
+                calls_per_s += rate(bucket.calls, answer);
+            }
+        }
+        self.leaders.retain(|id, _| view.regions.contains_key(id));
+        let led = view
+            .regions
+            .iter()
+            .filter_map(|(id, region)| Some((*id, region.leader?.store)));
+        let heard = view
+            .stores
+            .iter()
+            .filter(|(_, store)| store.heard_at.is_some());
+        self.samples.retain(|it| it.at_ms + KEPT_MS > at_ms);
+        self.samples.push_back(Sample {
+            at_ms,
+            calls_per_s,
+            p50_us: percentile(&latencies, 50),
+            p99_us: percentile(&latencies, 99),
+            leader_changes: led
+                .filter(|(id, store)| {
+                    self.leaders
+                        .insert(*id, *store)
+                        .is_some_and(|it| it != *store)
+                })
+                .count(),
+            bands: bands::of(view, answers),
+            free_bytes: heard
+                .map(|(id, store)| (*id, store.stats.available_bytes))
+                .collect(),
+        });
+    }
+
+    /// Takes in the problems of the present, and returns when each began.
+    pub(crate) fn date(&mut self, problems: &[Problem], now_ms: u64) -> &BTreeMap<String, u64> {
+        let since = |it: &Problem| {
+            (
+                it.id.clone(),
+                self.problems.get(&it.id).copied().unwrap_or(now_ms),
+            )
+        };
+        self.problems = problems.iter().map(since).collect();
+        &self.problems
+    }
+
+    /// Another member leads: what changes meanwhile is not to count for the moment of the return.
+    pub(crate) fn pause(&mut self) {
+        self.leaders.clear();
+        self.problems.clear();
+    }
+
+    pub(crate) fn samples_after(&self, at_ms: u64) -> impl Iterator<Item = &Sample> {
+        self.samples.iter().filter(move |it| it.at_ms > at_ms)
+    }
+
+    /// By the least-squares line through its free space, which rises and falls with each compaction.
+    pub(crate) fn full_in_ms(&self, store: StoreId) -> Option<u64> {
+        let points: Vec<(f64, f64)> = self
+            .samples
+            .iter()
+            .filter_map(|it| Some((it.at_ms as f64, *it.free_bytes.get(&store)? as f64)))
+            .collect();
+        let (_, free) = points
+            .last()
+            .filter(|_| points.len() >= FORECAST_SAMPLES_MIN)?;
+        let middle = points.iter().map(|it| it.0).sum::<f64>() / points.len() as f64;
+        let covariance: f64 = points
+            .iter()
+            .map(|it| (it.0 - middle) * (it.1 - free))
+            .sum();
+        let left_ms =
+            free / -covariance * points.iter().map(|it| (it.0 - middle).powi(2)).sum::<f64>();
+        (0.0..FORECAST_MS_MAX)
+            .contains(&left_ms)
+            .then_some(left_ms as u64)
+    }
+}
+
+/// A second, to one decimal.
+fn rate(count: u64, answer: &SampleResponse) -> f64 {
+    (count as f64 * 10_000.0 / answer.over_ms.max(1) as f64).round() / 10.0
+}
+
+fn percentile(calls_by_us: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
+    let (rank, mut seen) = (
+        (calls_by_us.values().sum::<u64>() * percent).div_ceil(100),
+        0,
+    );
+    calls_by_us.iter().find_map(|(us, calls)| {
+        seen += calls;
+        (seen >= rank).then_some(*us)
+    })
+}

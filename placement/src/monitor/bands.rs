@@ -1,0 +1,91 @@
+//! One column of the heat map: the regions with traffic, joined into a bounded number of bands.
+
+use std::fmt::Write;
+
+use serde::Serialize;
+use tinykv_keys::memcomparable;
+use tinykv_proto::explain::SampleResponse;
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use super::rate;
+use crate::view::ClusterView;
+
+pub(super) const BANDS_MAX: usize = 48;
+
+/// Bytes of a bound that are kept.
+const KEY_BYTES_MAX: usize = 64;
+
+/// Neighbouring regions. Keys are in hexadecimal.
+#[derive(Debug, Serialize)]
+pub(super) struct Band {
+    start: String,
+    end: String,
+    regions: usize,
+    /// Keys a second.
+    reads: f32,
+    pub(super) writes: f32,
+    /// The busiest of the regions, the store that served it, and its clients.
+    pub(super) region: u64,
+    leader: u64,
+    clients: Vec<String>,
+}
+
+pub(super) fn of(view: &ClusterView, answers: &[(StoreId, SampleResponse)]) -> Vec<Band> {
+    let mut all: Vec<_> = view.regions.values().map(|it| &it.region).collect();
+    all.sort_by_key(|region| &region.start);
+    let mut busy = Vec::new();
+    for (store, answer) in answers {
+        for traffic in &answer.regions {
+            let start = view
+                .regions
+                .get(&GroupId(traffic.region_id))
+                .map(|it| &it.region.start);
+            let position =
+                start.and_then(|start| all.binary_search_by_key(&start, |it| &it.start).ok());
+            busy.extend(position.map(|position| (position, traffic, answer, store)));
+        }
+    }
+    busy.sort_by_key(|it| it.0);
+    // By position among all regions, so that bands keep their bounds from column to column.
+    let width = if busy.len() > BANDS_MAX {
+        all.len().div_ceil(BANDS_MAX)
+    } else {
+        1
+    };
+    let bands = busy
+        .chunk_by(|one, next| one.0 / width == next.0 / width)
+        .filter_map(|band| {
+            let (position, busiest, _, store) = band
+                .iter()
+                .max_by_key(|it| it.1.keys_read + it.1.keys_written)?;
+            let regions = all.chunks(width).nth(position / width)?;
+            Some(Band {
+                start: hex(&regions.first()?.start),
+                end: hex(&regions.last()?.end),
+                regions: regions.len(),
+                reads: band
+                    .iter()
+                    .map(|it| rate(it.1.keys_read, it.2))
+                    .sum::<f64>() as f32,
+                writes: band
+                    .iter()
+                    .map(|it| rate(it.1.keys_written, it.2))
+                    .sum::<f64>() as f32,
+                region: busiest.region_id,
+                leader: store.0,
+                clients: busiest.clients.clone(),
+            })
+        });
+    bands.collect()
+}
+
+fn hex(bound: &[u8]) -> String {
+    let key = memcomparable::decode(bound).unwrap_or_else(|| bound.to_vec());
+    key.iter()
+        .take(KEY_BYTES_MAX)
+        .fold(String::new(), |mut text, byte| {
+            write!(text, "{byte:02x}").expect("a string takes everything");
+            text
+        })
+}

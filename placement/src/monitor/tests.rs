@@ -1,0 +1,70 @@
+use tinykv_proto::explain::{Bucket, RegionTraffic};
+use tinykv_replica::Region;
+
+use super::*;
+use crate::view::RegionView;
+
+const STORE: StoreId = StoreId(1);
+
+#[test]
+fn a_thousand_regions_keep_their_sum_and_their_hot_spot() {
+    let (mut view, mut monitor) = (ClusterView::default(), Monitor::default());
+    let latencies = [(100, 60), (200, 39), (9_000, 1)]
+        .map(|(us, calls)| Bucket { us, calls })
+        .into();
+    let mut answer = SampleResponse {
+        over_ms: 1_000,
+        latencies,
+        regions: Vec::new(),
+    };
+    for region_id in 0..1_000 {
+        let region = Region {
+            id: GroupId(region_id),
+            start: format!("{region_id:04}").into(),
+            ..Region::default()
+        };
+        view.regions.insert(region.id, RegionView::unheard(region));
+        let keys_written = if region_id == 777 { 501 } else { 1 };
+        answer.regions.push(RegionTraffic {
+            region_id,
+            keys_written,
+            ..RegionTraffic::default()
+        });
+    }
+    monitor.record(&view, &[(STORE, answer)], 1);
+    let Sample {
+        bands,
+        p50_us,
+        p99_us,
+        ..
+    } = &monitor.samples[0];
+    assert_eq!((*p50_us, *p99_us), (Some(100), Some(200)));
+    assert!(bands.len() <= bands::BANDS_MAX && bands.iter().any(|it| it.region == 777));
+    assert_eq!(bands.iter().map(|it| it.writes).sum::<f32>(), 1_500.0);
+}
+
+#[test]
+fn the_forecast_of_a_disk_sees_through_compactions() {
+    for (bytes_per_sample, expected_hours) in [(0, None), (-1_000, None), (1_000, Some(10))] {
+        let mut monitor = Monitor::default();
+        for round in 0..2_000_i64 {
+            monitor.record(
+                &ClusterView::default(),
+                &[],
+                1_800_000_000_000 + 5_000 * round.cast_unsigned(),
+            );
+            let free = 9_500_000 - round * bytes_per_sample - round % 7 * 20_000;
+            monitor
+                .samples
+                .back_mut()
+                .expect("recorded")
+                .free_bytes
+                .insert(STORE, free.cast_unsigned());
+        }
+        assert_eq!(monitor.samples.len(), 720);
+        assert_eq!(
+            monitor.full_in_ms(STORE).map(|ms| ms / 3_600_000),
+            expected_hours
+        );
+    }
+}

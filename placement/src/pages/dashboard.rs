@@ -1,0 +1,154 @@
+//! `/dashboard`: the files of `placement/dashboard`, and a stream of server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::RawQuery;
+use axum::http::{StatusCode, header};
+use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use futures::{StreamExt, stream};
+use tinykv_proto::placement::placement_client::PlacementClient;
+use tinykv_proto::placement::placement_server::Placement;
+use tinykv_proto::placement::{DashboardRequest, DashboardResponse};
+use tinykv_tls::Channel;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Status};
+
+use super::ToLeader;
+
+const FILES: [(&str, &str, &str); 5] = [
+    ("", "html", include_str!("../../dashboard/index.html")),
+    (
+        "/style.css",
+        "css",
+        include_str!("../../dashboard/style.css"),
+    ),
+    (
+        "/page.js",
+        "javascript",
+        include_str!("../../dashboard/page.js"),
+    ),
+    (
+        "/charts.js",
+        "javascript",
+        include_str!("../../dashboard/charts.js"),
+    ),
+    (
+        "/text.js",
+        "javascript",
+        include_str!("../../dashboard/text.js"),
+    ),
+];
+
+/// The page runs no code but its own files, whatever a key contains.
+const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
+
+const EVENT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Open pages on one member.
+const PAGES_MAX: usize = 32;
+
+pub(super) fn router(leader: ToLeader) -> Router {
+    let places = Arc::new(Semaphore::new(PAGES_MAX));
+    let router = Router::new()
+        .route(
+            "/dashboard/",
+            get(async || Redirect::permanent("../dashboard")),
+        )
+        .route(
+            "/dashboard/events",
+            get(move |RawQuery(query)| async move { events(leader, places, query) }),
+        );
+    FILES
+        .into_iter()
+        .fold(router, |router, (name, kind, contents)| {
+            let headers = [
+                (header::CONTENT_TYPE, format!("text/{kind}; charset=utf-8")),
+                (header::CONTENT_SECURITY_POLICY, POLICY.to_owned()),
+                (header::CACHE_CONTROL, "no-cache".to_owned()),
+            ];
+            router.route(&format!("/dashboard{name}"), get((headers, contents)))
+        })
+}
+
+fn events(leader: ToLeader, places: Arc<Semaphore>, query: Option<String>) -> Response {
+    let Some(after_ms) = query.map_or(Some(0), |it| it.strip_prefix("after=")?.parse().ok()) else {
+        return (
+            StatusCode::BAD_REQUEST,
+            "the only query is after=MILLISECONDS, counted from 1970\n",
+        )
+            .into_response();
+    };
+    let Ok(_place) = places.try_acquire_owned() else {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("{PAGES_MAX} dashboards are open on this member: close one\n"),
+        )
+            .into_response();
+    };
+    let stop = leader.stop.clone();
+    let page = Page {
+        leader,
+        other: None,
+        after_ms,
+        pause: Duration::ZERO,
+        _place,
+    };
+    let events = stream::unfold(page, async |mut page| {
+        Some((Ok::<_, Infallible>(page.next().await), page))
+    });
+    Sse::new(events.take_until(async move { stop.requested().await })).into_response()
+}
+
+/// An open page.
+struct Page {
+    leader: ToLeader,
+    /// The member that answered last, if it is not this one.
+    other: Option<Channel>,
+    after_ms: u64,
+    pause: Duration,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Page {
+    async fn next(&mut self) -> Event {
+        tokio::time::sleep(std::mem::replace(&mut self.pause, EVENT_INTERVAL)).await;
+        let Ok(answer) = self.ask().await else {
+            self.other = None;
+            return Event::default().event("leaderless").data("{}");
+        };
+        self.after_ms = answer.last_ms;
+        if answer.has_more {
+            self.pause = Duration::ZERO;
+        }
+        Event::default().data(answer.json)
+    }
+
+    async fn ask(&mut self) -> Result<DashboardResponse, Status> {
+        let (
+            ToLeader {
+                service,
+                credentials,
+                ..
+            },
+            request,
+        ) = (
+            &self.leader,
+            DashboardRequest {
+                after_ms: self.after_ms,
+            },
+        );
+        if self.other.is_none() {
+            self.other = service.other_leader(credentials).await?;
+        }
+        let answer = match self.other.clone() {
+            Some(channel) => PlacementClient::new(channel).dashboard(request).await,
+            None => service.dashboard(Request::new(request)).await,
+        };
+        Ok(answer?.into_inner())
+    }
+}

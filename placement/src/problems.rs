@@ -1,0 +1,107 @@
+//! The problems of a cluster, for `tinykv-ctl status` and the dashboard alike.
+
+use serde::Serialize;
+use tinykv_proto::placement::{OverviewResponse, StoreStatus};
+
+/// Something that makes a cluster unhealthy.
+#[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    /// Stays the same while the problem lasts.
+    pub id: String,
+    /// One sentence.
+    pub text: String,
+    /// The command that helps.
+    pub command: String,
+}
+
+impl Problem {
+    /// A problem that a command of `tinykv-ctl` helps with.
+    pub fn new(id: impl Into<String>, text: impl Into<String>, arguments: &str) -> Problem {
+        Problem {
+            id: id.into(),
+            text: text.into(),
+            command: format!("tinykv-ctl {arguments}"),
+        }
+    }
+
+    /// A member of placement is down.
+    pub fn silent_member(name: &str, cause: &str) -> Problem {
+        Problem::new(
+            format!("member {name}"),
+            format!("placement member {name} does not answer ({cause})"),
+            "member list",
+        )
+    }
+}
+
+/// All that an overview shows.
+pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
+    let (mut problems, total) = (Vec::new(), overview.regions_total);
+    if overview.leader_member_id == 0 {
+        problems.push(Problem::new(
+            "leader",
+            "the placement driver has no leader",
+            "member list",
+        ));
+    }
+    if overview.stores.is_empty() {
+        let command = "tinykv-store --data-dir DIR --placement HOST:PORT".to_owned();
+        problems.push(Problem {
+            command,
+            ..Problem::new("stores", "no store has joined", "")
+        });
+    } else if total == 0 {
+        problems.push(Problem::new(
+            "bootstrap",
+            "the cluster is not bootstrapped yet",
+            "store list",
+        ));
+    }
+    problems.extend(overview.stores.iter().flat_map(of_store));
+    if let count @ 1.. = overview.regions_without_majority {
+        let text = format!(
+            "{count} of {total} regions have no majority: start their stores, or recover if those are lost"
+        );
+        problems.push(Problem::new("majority", text, "recover --help"));
+    }
+    if let count @ 1.. = total.saturating_sub(overview.regions_complete) {
+        let text = format!("{count} of {total} regions lack a leader or some of their replicas");
+        problems.push(Problem::new("replicas", text, "region list --incomplete"));
+    }
+    problems
+}
+
+fn of_store(status: &StoreStatus) -> Vec<Problem> {
+    let store = status.store.clone().unwrap_or_default();
+    let (id, address, mut problems) = (store.id, store.address, Vec::new());
+    if !["up", "offline", "tombstone"].contains(&status.state.as_str()) {
+        let silence = status
+            .silent_ms
+            .map_or("no heartbeat yet".to_owned(), |ms| {
+                format!("silent for {} s", ms / 1000)
+            });
+        let text = format!("store {id} ({address}) is {}: {silence}", status.state);
+        let arguments = format!("store drain {id}  # only if it cannot be started again");
+        problems.push(Problem::new(format!("silent {id}"), text, &arguments));
+    }
+    if status.is_out_of_space {
+        let text = format!(
+            "store {id} ({address}) has no space for writes: add a store, make its disk larger, or delete data"
+        );
+        problems.push(Problem::new(
+            format!("full {id}"),
+            text,
+            "simulate add-store",
+        ));
+    }
+    if !status.unreachable_from.is_empty() {
+        let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();
+        let text = format!(
+            "store {id} cannot be reached at {address} from store {}: {}; check its --advertise-addr and the network",
+            from.join(", "),
+            status.unreachable_reason
+        );
+        problems.push(Problem::new(format!("unreachable {id}"), text, "doctor"));
+    }
+    problems
+}

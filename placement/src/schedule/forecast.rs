@@ -1,0 +1,194 @@
+//! Runs [`plan`] on a copy of the view until it wants nothing more.
+//!
+//! Every operator succeeds, stores that are heard stay so, and no region grows. Time passes from the end of one operator
+//! to the end of the next, so the limits on operators at once count as they do in the cluster.
+
+use std::time::Duration;
+
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::Peer;
+
+use super::operator::copies;
+use super::{Decision, Ended, Ending, HANDS_OFF, Operator, OperatorIds, Step, plan};
+use crate::state::Settings;
+use crate::view::{ClusterView, StoreState};
+
+/// Plans times regions: some seconds of work.
+const WORK_MAX: usize = 4_000_000;
+
+/// A move takes as long for its steps as for so many bytes.
+const STEPS_AS_BYTES: u64 = 8 << 20;
+
+/// Assumed for one move until one was seen.
+const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
+
+/// The time of an operator that copies nothing.
+const STEP_TIME: Duration = Duration::from_millis(100);
+
+/// The bytes a second of one move, if any was seen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Speed(pub(crate) Option<f64>);
+
+impl Speed {
+    pub(crate) fn of<'a>(ended: impl DoubleEndedIterator<Item = &'a Ended>) -> Speed {
+        let moves = ended
+            .rev()
+            .filter(|it| it.ending == Ending::Success && it.operator.bytes > 0)
+            .take(32);
+        let (bytes, time) = moves.fold((0, Duration::ZERO), |(bytes, time), it| {
+            (
+                bytes + it.operator.bytes + STEPS_AS_BYTES,
+                time + it.ended_at.saturating_sub(it.operator.began_at),
+            )
+        });
+        Speed((!time.is_zero()).then(|| bytes as f64 / time.as_secs_f64()))
+    }
+
+    /// When an operator will probably end.
+    pub(crate) fn end_of(self, operator: &Operator) -> Duration {
+        let bytes = operator.bytes + copies(&operator.steps) * STEPS_AS_BYTES;
+        operator.began_at
+            + STEP_TIME.max(Duration::from_secs_f64(
+                bytes as f64 / self.0.unwrap_or(BYTES_PER_SECOND),
+            ))
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Simulation {
+    pub(crate) view: ClusterView,
+    pub(crate) settings: Settings,
+    pub(crate) now: Duration,
+    pub(crate) speed: Speed,
+    /// The first id that is free.
+    pub(crate) next_id: u64,
+    /// The operators that it has begun.
+    pub(crate) begun: Vec<Operator>,
+}
+
+impl Simulation {
+    /// Returns whether the scheduler came to rest.
+    pub(crate) fn run(&mut self) -> bool {
+        // Its budgets are the coordinator's.
+        self.view.scattering.clear();
+        let mut last_work = self.now;
+        for _ in 0..WORK_MAX / self.view.regions.len().max(200) {
+            plan(&self.view, &self.settings, self.now)
+                .into_iter()
+                .for_each(|decision| self.begin(decision));
+            match self
+                .view
+                .operators
+                .values()
+                .map(|it| self.speed.end_of(it))
+                .min()
+            {
+                Some(end) => {
+                    self.advance(end);
+                    last_work = self.now;
+                }
+                None if self.now > last_work + HANDS_OFF => return true,
+                None => self.advance(self.now + Duration::from_secs(1)),
+            }
+        }
+        false
+    }
+
+    pub(crate) fn begin(&mut self, decision: Decision) {
+        let ids = OperatorIds {
+            operator: 0,
+            peer: PeerId(self.next_id),
+        };
+        self.next_id += u64::from(OperatorIds::COUNT);
+        let is_busy = decision
+            .action
+            .target()
+            .iter()
+            .chain([&decision.region])
+            .any(|it| self.view.operators.contains_key(it));
+        if !is_busy
+            && let Some(operator) =
+                Operator::new(ids, decision, &self.view, &self.settings, self.now)
+        {
+            self.begun.push(operator.clone());
+            self.view.operators.begin(operator);
+        }
+    }
+
+    /// The replicas that are copied.
+    pub(crate) fn moves(&self) -> u64 {
+        self.begun.iter().map(|it| copies(&it.steps)).sum()
+    }
+
+    fn advance(&mut self, to: Duration) {
+        let to = to.max(self.now);
+        for store in self.view.stores.values_mut() {
+            if matches!(
+                store.state(&self.settings, self.now),
+                StoreState::Joined | StoreState::Up | StoreState::Offline
+            ) {
+                store.heard_at = Some(to);
+                store.steady_since.get_or_insert(self.now);
+            }
+        }
+        self.now = to;
+        let over: Vec<GroupId> = self
+            .view
+            .operators
+            .values()
+            .filter(|it| self.speed.end_of(it) <= to)
+            .map(|it| it.region)
+            .collect();
+        for region in over {
+            let operator = self.view.operators.take(region).expect("it was listed");
+            operator
+                .remaining()
+                .iter()
+                .for_each(|step| self.take(region, step));
+        }
+    }
+
+    fn take(&mut self, id: GroupId, step: &Step) {
+        let Some(region) = self.view.regions.get_mut(&id) else {
+            return;
+        };
+        let peers = &mut region.region.peers;
+        match step {
+            Step::AddLearner { .. } | Step::Split { .. } => {}
+            Step::Promote { peer, store }
+            | Step::Exchange {
+                new: Peer {
+                    id: peer, store, ..
+                },
+                ..
+            } => {
+                peers.retain(|it| it.id != *peer);
+                peers.push(Peer::voter(*peer, *store));
+                region.pending.remove(peer);
+            }
+            Step::Remove { peer, .. } => {
+                peers.retain(|it| it.id != *peer);
+                region.leader = region
+                    .leader
+                    .filter(|it| it.id != *peer)
+                    .or(peers.first().copied());
+            }
+            Step::TransferLeader { to, peer } => {
+                (region.leader, region.leader_since) = (Some(Peer::voter(*peer, *to)), self.now)
+            }
+            Step::Merge(merge) => {
+                if let Some(source) = self.view.regions.remove(&id)
+                    && let Some(target) = self.view.regions.get_mut(&merge.target)
+                {
+                    target.stats.size_bytes += source.stats.size_bytes;
+                    target.stats.keys += source.stats.keys;
+                    match source.region.start < target.region.start {
+                        true => target.region.start = source.region.start,
+                        false => target.region.end = source.region.end,
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! How the rules see a region or a store now, in sentences.
+
+use tinykv_replica::StoreId;
+
+use super::heat::Heat;
+use super::scales::Scales;
+use super::{Cluster, blocked, eviction_blocked, remaining};
+use crate::state::StoreLife;
+use crate::view::{RegionView, StoreState, StoreView};
+
+impl Cluster<'_> {
+    pub(crate) fn region_notes(self, region: &RegionView) -> Vec<String> {
+        let (id, wanted) = (region.region.id, self.view.replicas_wanted);
+        let healthy = region
+            .voters()
+            .filter(|peer| self.is_healthy(region, *peer))
+            .count();
+        let mut notes = vec![match region.leader {
+            Some(leader) => format!(
+                "region {id} has {healthy} of {wanted} healthy voters, and store {} leads it",
+                leader.store
+            ),
+            None => format!(
+                "region {id} has no known leader, so no rule can change it: see `timeline region {id}`"
+            ),
+        }];
+        for peer in region
+            .voters()
+            .filter(|peer| !self.is_healthy(region, *peer))
+        {
+            let why = match self.state(peer.store) {
+                _ if self.is_damaged(region, peer) => "is damaged".to_owned(),
+                StoreState::Up | StoreState::Offline => "is behind its leader".to_owned(),
+                state => format!(
+                    "is {state}; peers are replaced after {} s of silence",
+                    self.settings.down_after().as_secs()
+                ),
+            };
+            notes.push(format!("its peer on store {} {why}", peer.store));
+        }
+        notes.extend(
+            blocked(self, [region].into_iter())
+                .map(|(_, reason)| format!("no store can take a new peer: {reason}")),
+        );
+        notes.extend(
+            self.view
+                .operators
+                .get(&id)
+                .map(|it| format!("operator {} is at work on it", it.id)),
+        );
+        let states = [
+            (
+                self.is_left_alone(region),
+                "the rules leave it alone for a minute after an operator's command",
+            ),
+            (
+                Heat::new(self).is_hot(region),
+                "it is hot, so it moves by load and not by count",
+            ),
+            (
+                region.leader.is_some() && self.is_settled(region),
+                "it needs no repair",
+            ),
+        ];
+        notes.extend(
+            states
+                .into_iter()
+                .filter(|it| it.0)
+                .map(|it| it.1.to_owned()),
+        );
+        notes
+    }
+
+    pub(crate) fn store_notes(self, store: &StoreView) -> Vec<String> {
+        let id = store.record.id;
+        let mut notes = vec![format!("store {id} is {}", self.state(id))];
+        notes.push(standing(
+            &Scales::new(self, |held| held.regions),
+            id,
+            "regions",
+        ));
+        notes.push(standing(&Scales::of_leaders(self), id, "leaders"));
+        if store.record.life == StoreLife::Leaving {
+            notes.extend(remaining(self.view, self.settings, id, self.now).blocked_by);
+        }
+        if self.view.evicted.contains(&id) {
+            notes.extend(eviction_blocked(self.view, self.settings, id, self.now));
+        }
+        notes
+    }
+
+    /// Whether at most half of a region's voters are on stores that are heard.
+    pub(crate) fn lacks_majority(self, region: &RegionView) -> bool {
+        let is_heard = |store| {
+            matches!(
+                self.state(store),
+                StoreState::Up | StoreState::Offline | StoreState::Joined
+            )
+        };
+        let heard = region
+            .voters()
+            .filter(|peer| is_heard(peer.store) && !self.is_damaged(region, *peer));
+        2 * heard.count() <= region.voters().count()
+    }
+}
+
+fn standing(scales: &Scales, store: StoreId, what: &str) -> String {
+    match scales.excluded.iter().find(|it| it.store == store) {
+        Some(excluded) => format!(
+            "it takes no part in the balance of {what}: {}",
+            excluded.why
+        ),
+        None => format!(
+            "{what}: {} here, {} on average",
+            scales.counts[&store],
+            scales.average()
+        ),
+    }
+}

@@ -1,0 +1,62 @@
+//! The regions or leaders of each store before and after a decision, as the rules count them.
+
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use super::Step;
+use super::scales::Scales;
+use crate::view::ClusterView;
+
+/// See the module. Operators under way count as done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scores {
+    /// `regions` or `leaders`.
+    pub measure: &'static str,
+    /// Each store, before and after.
+    pub stores: Vec<(StoreId, u32, u32)>,
+}
+
+impl Scores {
+    pub(crate) fn new(view: &ClusterView, region: GroupId, steps: &[Step]) -> Scores {
+        let of_leaders = matches!(steps, [Step::TransferLeader { .. }]);
+        let foresee = if of_leaders {
+            Scales::foresee_leaders
+        } else {
+            Scales::foresee_peers
+        };
+        let counts = view
+            .counts()
+            .into_iter()
+            .map(|(id, it)| (id, if of_leaders { it.leaders } else { it.regions }));
+        let mut scales = Scales {
+            counts: counts.collect(),
+            excluded: Vec::new(),
+        };
+        view.operators
+            .iter()
+            .for_each(|(id, it)| foresee(&mut scales, view, *id, it.remaining()));
+        let before = scales.counts.clone();
+        foresee(&mut scales, view, region, steps);
+        let stores = |region| {
+            view.regions
+                .get(&region)
+                .into_iter()
+                .flat_map(|it| it.voters())
+                .map(|it| it.store)
+        };
+        match steps.last() {
+            Some(Step::Merge(merge)) => stores(merge.target).for_each(|store| scales.remove(store)),
+            Some(Step::Split { keys, .. }) => (0..keys.len().max(1))
+                .flat_map(|_| stores(region))
+                .for_each(|store| scales.add(store)),
+            _ => {}
+        }
+        Scores {
+            measure: if of_leaders { "leaders" } else { "regions" },
+            stores: before
+                .into_iter()
+                .map(|(id, before)| (id, before, scales.counts[&id]))
+                .collect(),
+        }
+    }
+}

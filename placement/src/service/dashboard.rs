@@ -1,0 +1,213 @@
+//! The leader samples the stores, and makes the events of the dashboard.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tinykv_proto::explain::SampleRequest;
+use tinykv_proto::explain::activity_client::ActivityClient;
+use tinykv_proto::placement::placement_server::Placement;
+use tinykv_proto::placement::{
+    DashboardRequest, DashboardResponse, MemberStanding, OverviewRequest, OverviewResponse,
+    StoreStatus,
+};
+use tinykv_replica::StoreId;
+use tinykv_tls::{Channel, Credentials};
+use tonic::transport::Endpoint;
+use tonic::{Request, Status};
+
+use super::{Leader, Service, millis};
+use crate::coordinator::Coordinator;
+use crate::monitor::INTERVAL;
+use crate::problems::{self, Problem};
+use crate::schedule::{Operator, Speed};
+
+/// How long a store or another member may take to answer.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Samples in one event.
+const SAMPLES_MAX: usize = 60;
+
+/// Operators that ended and are still shown.
+const ENDED_MAX: usize = 5;
+
+impl Service {
+    /// Samples the cluster whenever this member leads. Never ends.
+    pub(crate) async fn monitor(self, credentials: Credentials) {
+        let mut channels = BTreeMap::new();
+        loop {
+            self.group().sleep(INTERVAL).await;
+            if self.sample(&credentials, &mut channels).await.is_none() {
+                self.shared.monitor.lock().pause();
+                channels.clear();
+            }
+        }
+    }
+
+    /// A connection to the leader; `None` if this member leads.
+    pub(crate) async fn other_leader(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Option<Channel>, Status> {
+        let leader = match self.find_leader().await {
+            Some(Leader::Here(_)) => return Ok(None),
+            Some(Leader::There(id)) => self.members().into_iter().find(|it| it.member_id == id.0),
+            None => None,
+        };
+        let channel = leader.and_then(|it| connect(it.client_urls.first()?, credentials));
+        channel
+            .map(Some)
+            .ok_or_else(|| Status::unavailable("the placement driver has no leader"))
+    }
+
+    pub(super) async fn dashboard_event(
+        &self,
+        request: DashboardRequest,
+    ) -> Result<DashboardResponse, Status> {
+        let (leadership, (overview, problems)) =
+            (self.lead().await?, self.overview_and_problems().await?);
+        let (now_ms, operators) = (
+            self.group().time_ms(),
+            operators(&leadership.coordinator(), self.group().now()),
+        );
+        let mut monitor = self.shared.monitor.lock();
+        let (since, backups) = (
+            monitor.date(&problems, now_ms).clone(),
+            overview.backups.unwrap_or_default(),
+        );
+        let samples: Vec<_> = monitor
+            .samples_after(request.after_ms)
+            .take(SAMPLES_MAX)
+            .collect();
+        let event = json!({
+            "now_ms": now_ms,
+            "cluster_id": self.cluster_id()?.to_string(),
+            "problems": problems,
+            "since_ms": since,
+            "regions": overview.regions_total,
+            "regions_complete": overview.regions_complete,
+            "replicas": overview.settings.unwrap_or_default().replicas_wanted,
+            "backup_age_ms": backups.completed_age_ms,
+            "verified_age_ms": backups.verified_age_ms,
+            "backup_error": backups.error,
+            "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store).collect::<Vec<_>>(),
+            "operators": operators,
+            "samples": samples,
+        });
+        Ok(DashboardResponse {
+            json: event.to_string(),
+            last_ms: samples.last().map_or(request.after_ms, |it| it.at_ms),
+            has_more: samples.len() == SAMPLES_MAX,
+        })
+    }
+
+    async fn sample(
+        &self,
+        credentials: &Credentials,
+        channels: &mut BTreeMap<String, Option<Channel>>,
+    ) -> Option<()> {
+        let (leadership, (overview, problems)) =
+            (self.leadership()?, self.overview_and_problems().await.ok()?);
+        let heard = overview
+            .stores
+            .into_iter()
+            .filter(|it| ["up", "offline"].contains(&it.state.as_str()));
+        let stores: Vec<_> = heard.filter_map(|it| it.store).collect();
+        channels.retain(|address, _| stores.iter().any(|it| it.address == *address));
+        let calls = stores.into_iter().map(|store| {
+            let channel = channels
+                .entry(store.address)
+                .or_insert_with_key(|it| connect(&format!("http://{it}"), credentials))
+                .clone();
+            async move {
+                let answer = self
+                    .group()
+                    .within(
+                        ANSWER_TIME_MAX,
+                        ActivityClient::new(channel?).sample(SampleRequest {}),
+                    )
+                    .await?;
+                Some((StoreId(store.id), answer.ok()?.into_inner()))
+            }
+        });
+        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        let (settings, now) = (*self.group().state().read().settings(), self.group().now());
+        let now_ms = self.group().time_ms();
+        leadership.change(|coordinator| {
+            coordinator.note_blocked(&settings, now);
+            let mut monitor = self.shared.monitor.lock();
+            monitor.date(&problems, now_ms);
+            monitor.record(coordinator.view(), &answers, now_ms);
+        });
+        Some(())
+    }
+
+    async fn overview_and_problems(&self) -> Result<(OverviewResponse, Vec<Problem>), Status> {
+        let overview = self
+            .overview(Request::new(OverviewRequest::default()))
+            .await?
+            .into_inner();
+        let (mut problems, settings) = (
+            problems::of(&overview),
+            overview.settings.unwrap_or_default(),
+        );
+        for member in self.standings().await {
+            if member.standing() == MemberStanding::Voting
+                && member.silent_ms > settings.store_disconnected_after_ms
+            {
+                problems.push(Problem::silent_member(
+                    &member.name,
+                    &format!("silent for {} s", member.silent_ms / 1000),
+                ));
+            }
+        }
+        Ok((overview, problems))
+    }
+}
+
+fn connect(url: &str, credentials: &Credentials) -> Option<Channel> {
+    let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
+    Some(
+        credentials.connect_lazy(
+            &endpoint
+                .connect_timeout(ANSWER_TIME_MAX)
+                .timeout(ANSWER_TIME_MAX),
+        ),
+    )
+}
+
+fn store(status: &StoreStatus) -> Value {
+    let store = status.store.clone().unwrap_or_default();
+    json!({
+        "id": store.id, "address": store.address, "state": status.state, "regions": status.regions,
+        "leaders": status.leaders, "free_bytes": status.available_bytes, "capacity_bytes": status.capacity_bytes,
+        "full_in_ms": status.full_in_ms, "is_full": status.is_out_of_space,
+    })
+}
+
+/// Those under way, then the last that ended.
+fn operators(coordinator: &Coordinator, now: Duration) -> Vec<Value> {
+    let shown = |it: &Operator, state: &str, time: Duration| {
+        json!({
+            "id": it.id, "region": it.region.0, "kind": it.action.name(), "reason": it.reason.to_string(),
+            "step": it.remaining().first().map(ToString::to_string), "state": state, "ms": millis(time),
+        })
+    };
+    let speed = Speed::of(coordinator.ended());
+    let running = coordinator
+        .view()
+        .operators
+        .values()
+        .map(|it| shown(it, "running", speed.end_of(it).saturating_sub(now)));
+    let ended = coordinator.ended().rev().take(ENDED_MAX);
+    running
+        .chain(ended.map(|it| {
+            shown(
+                &it.operator,
+                &it.ending.to_string(),
+                now.saturating_sub(it.ended_at),
+            )
+        }))
+        .collect()
+}

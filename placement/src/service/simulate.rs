@@ -1,0 +1,201 @@
+//! `Simulate`: the real command is applied to a copy of the state, so it meets the real refusals.
+
+use std::sync::Arc;
+
+use tinykv_proto::explain::{Forecast, StoreForecast};
+use tinykv_proto::pdpb::ErrorType;
+use tinykv_proto::placement::simulate_request::Change;
+use tinykv_proto::placement::{AddOperatorRequest, SimulateRequest, SimulateResponse};
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+use tonic::Status;
+
+use super::explain::decision;
+use super::{Service, failure, millis, versions};
+use crate::convert::manual_from_proto;
+use crate::schedule::{Cluster, Manual, Simulation, Speed, blocked, decide};
+use crate::state::{Command, Reply, State, StoreLife, StoreRecord};
+
+/// Decisions, and blocked regions, that a forecast lists.
+const LISTED_MAX: usize = 20;
+
+impl Service {
+    pub(super) async fn forecast(
+        &self,
+        request: SimulateRequest,
+    ) -> Result<SimulateResponse, Status> {
+        let leadership = self.lead().await?;
+        let mut header = self.operator_header(request.header.as_ref())?;
+        let turn = Arc::clone(&self.shared.simulation_turn).lock_owned().await;
+        let (state, service) = (self.group().state().read().clone(), self.clone());
+        let speed = Speed::of(leadership.coordinator().ended());
+        let simulation = Simulation {
+            view: leadership.coordinator().view().clone(),
+            settings: *state.settings(),
+            now: self.group().now(),
+            speed,
+            next_id: state.next_id() + 1,
+            begun: Vec::new(),
+        };
+        let work = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            service.work_out(
+                request.change.ok_or("the request names no change")?,
+                state,
+                simulation,
+            )
+        });
+        let forecast = work
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        if let Err(sentence) = &forecast {
+            header = failure(header, ErrorType::InvalidValue, sentence);
+        }
+        Ok(SimulateResponse {
+            header: Some(header),
+            forecast: forecast.ok(),
+        })
+    }
+
+    fn work_out(
+        &self,
+        change: Change,
+        mut state: State,
+        mut simulation: Simulation,
+    ) -> Result<Forecast, String> {
+        let new = StoreId(state.next_id());
+        let commands =
+            match change {
+                Change::Operator(request) => return self.one_operator(request, &state, simulation),
+                Change::RemoveStore(id) => vec![Command::SetStoreLife {
+                    store: StoreId(id),
+                    life: StoreLife::Leaving,
+                }],
+                Change::EvictLeaders(id) => vec![Command::EvictLeaders { store: StoreId(id) }],
+                Change::Set(set) if set.name == versions::NAME => return Err(
+                    "the cluster version moves no region: `status` says whether it can be raised"
+                        .to_owned(),
+                ),
+                Change::Set(set) => vec![Command::ChangeSetting {
+                    name: set.name,
+                    value: set.value,
+                }],
+                Change::Label(request) => {
+                    let labels = request
+                        .labels
+                        .into_iter()
+                        .map(|it| (it.key, it.value))
+                        .collect();
+                    match request.store_id {
+                        0 => vec![
+                            Command::ReserveIds { count: 1 },
+                            Command::PutStore(new_store(new)),
+                            Command::SetLabels { store: new, labels },
+                        ],
+                        id => vec![Command::SetLabels {
+                            store: StoreId(id),
+                            labels,
+                        }],
+                    }
+                }
+            };
+        for command in commands {
+            if let Reply::Refused(refusal) = state.apply(command, &mut Vec::new()) {
+                return Err(refusal.to_string());
+            }
+        }
+        simulation.settings = *state.settings();
+        simulation.view.follow_stores(&state, simulation.now);
+        let (before, began) = (simulation.view.counts(), simulation.now);
+        let is_cut_short = !simulation.run();
+        let (view, cluster) = (
+            &simulation.view,
+            Cluster::new(&simulation.view, &simulation.settings, simulation.now),
+        );
+        let stores = view
+            .counts()
+            .into_iter()
+            .filter(|(id, _)| !state.has_left(*id))
+            .map(|(id, after)| StoreForecast {
+                id: if id == new { 0 } else { id.0 },
+                regions_before: before[&id].regions,
+                regions_after: after.regions,
+                leaders_before: before[&id].leaders,
+                leaders_after: after.leaders,
+            });
+        let blocked = blocked(cluster, view.regions.values()).take(LISTED_MAX);
+        Ok(Forecast {
+            is_cut_short,
+            stores: stores.collect(),
+            blocked: blocked
+                .map(|(region, reason)| format!("region {region}: {reason}"))
+                .collect(),
+            ..totals(&simulation, began)
+        })
+    }
+
+    fn one_operator(
+        &self,
+        request: AddOperatorRequest,
+        state: &State,
+        mut simulation: Simulation,
+    ) -> Result<Forecast, String> {
+        let manual = manual_from_proto(request.action.ok_or("the request names no action")?);
+        if let Manual::Split { keys } = &manual
+            && let Some(sentence) = self.parted(keys)
+        {
+            return Err(sentence);
+        }
+        let by_key = state
+            .routes()
+            .at(&request.key)
+            .filter(|_| request.region_id == 0);
+        let region = by_key.map_or(GroupId(request.region_id), |it| it.id);
+        let decided = decide(
+            &simulation.view,
+            &simulation.settings,
+            region,
+            &manual,
+            simulation.now,
+        );
+        simulation.begin(decided.map_err(|refusal| refusal.to_string())?);
+        Ok(totals(&simulation, simulation.now))
+    }
+}
+
+fn totals(simulation: &Simulation, began: std::time::Duration) -> Forecast {
+    let (operators, speed) = (&simulation.begun, simulation.speed);
+    Forecast {
+        moves: simulation.moves(),
+        bytes: operators.iter().map(|it| it.bytes).sum(),
+        operators: operators.len() as u64,
+        duration_ms: operators
+            .iter()
+            .map(|it| millis(speed.end_of(it) - began))
+            .max()
+            .unwrap_or(0),
+        is_pace_measured: speed.0.is_some(),
+        decisions: operators
+            .iter()
+            .take(LISTED_MAX)
+            .map(|it| decision(it, "planned", began))
+            .collect(),
+        ..Forecast::default()
+    }
+}
+
+fn new_store(id: StoreId) -> StoreRecord {
+    let address = "simulated.invalid:20160".to_owned();
+    StoreRecord {
+        id,
+        peer_address: address.clone(),
+        status_address: address.clone(),
+        address,
+        version: String::new(),
+        labels: [].into(),
+        incarnation: 1,
+        start_number: 1,
+        process: 0,
+        life: StoreLife::Serving,
+    }
+}

@@ -1,0 +1,70 @@
+//! `tinykv.explain.Process`: a process tells operators about itself.
+
+use clap::ValueEnum;
+use tinykv_proto::explain::process_server::Process;
+use tinykv_proto::explain::{Event, ExamineRequest, TimelineRequest, TimelineResponse, Vitals};
+use tinykv_raft::GroupId;
+use tinykv_replica::StateMachine;
+use tonic::{Request, Response, Status};
+
+use crate::descriptors;
+use crate::handle::NodeHandle;
+use crate::logging::{self, LogLevel};
+use crate::security::Session;
+use crate::settings::VERSION;
+
+#[tonic::async_trait]
+impl<S: StateMachine> Process for NodeHandle<S> {
+    async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<Vitals>, Status> {
+        let name = &request.get_ref().log_level;
+        let wanted = (!name.is_empty())
+            .then(|| LogLevel::from_str(name, true))
+            .transpose();
+        let wanted = wanted.map_err(|_| {
+            Status::invalid_argument("a log level is error, warn, info, debug or trace")
+        })?;
+        if let Some(session) = wanted.and(request.extensions().get::<Session>()) {
+            session.changed(&format!("set the log level to {name}"), None);
+        }
+        let open_files_max = descriptors::limit()?.rlim_cur;
+        let open_files =
+            tokio::task::spawn_blocking(|| std::fs::read_dir("/proc/self/fd").map(Iterator::count));
+        Ok(Response::new(Vitals {
+            version: VERSION.to_owned(),
+            log_level: logging::level(wanted)
+                .map(|it| format!("{it:?}").to_lowercase())
+                .unwrap_or_default(),
+            sync_p99_us: self.latencies().sync_p99().as_micros() as u64,
+            // Counting them takes one.
+            open_files: open_files
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .map_or(open_files_max, |count| count as u64),
+            open_files_max,
+            wall_clock_ms: self.inner.env.wall_clock().as_millis() as u64,
+        }))
+    }
+
+    async fn timeline(
+        &self,
+        request: Request<TimelineRequest>,
+    ) -> Result<Response<TimelineResponse>, Status> {
+        let (events, now) = (
+            self.directory()
+                .timeline()
+                .of(GroupId(request.get_ref().region_id)),
+            self.now(),
+        );
+        let events = events.into_iter().map(|event| Event {
+            store_id: self.identity().member_id,
+            age_ms: now.saturating_sub(event.at).as_millis() as u64,
+            times: event.times,
+            kind: event.kind.to_owned(),
+            text: event.text.into_owned(),
+        });
+        Ok(Response::new(TimelineResponse {
+            events: events.collect(),
+        }))
+    }
+}

@@ -1,0 +1,88 @@
+//! Counts latencies without a lock, in four buckets for each power of two of microseconds.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+
+/// From 4 µs to about a minute.
+const BUCKETS: usize = 96;
+
+#[derive(Debug)]
+pub(super) struct Latencies {
+    buckets: [AtomicU64; BUCKETS],
+    sum_us: AtomicU64,
+}
+
+impl Default for Latencies {
+    fn default() -> Latencies {
+        Latencies {
+            buckets: [const { AtomicU64::new(0) }; BUCKETS],
+            sum_us: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Latencies {
+    pub(super) fn count(&self, latency: Duration) {
+        let us = latency.as_micros() as u64;
+        self.sum_us.fetch_add(us, Ordering::Relaxed);
+        self.buckets[bucket(us)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// For each bucket its end in microseconds, and its calls so far.
+    pub(super) fn buckets(&self) -> Vec<(u64, u64)> {
+        self.buckets
+            .iter()
+            .enumerate()
+            .map(|(at, calls)| (end_us(at), calls.load(Ordering::Relaxed)))
+            .collect()
+    }
+}
+
+impl Collector for Latencies {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let joined =
+            |four: &[(u64, u64)]| (four[3].0 as f64 / 1e6, four.iter().map(|it| it.1).sum());
+        let mut buckets: Vec<(f64, u64)> = self.buckets().chunks(4).map(joined).collect();
+        buckets[BUCKETS / 4 - 1].0 = f64::MAX;
+        let (sum, count) = (
+            self.sum_us.load(Ordering::Relaxed) as f64 / 1e6,
+            buckets.iter().map(|it| it.1).sum(),
+        );
+        encoder
+            .encode_descriptor(
+                "tinykv_store_call_seconds",
+                "Time from the arrival of a call to its answer",
+                None,
+                MetricType::Histogram,
+            )?
+            .encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+    }
+}
+
+fn bucket(us: u64) -> usize {
+    let us = us.max(4);
+    let shift = us.ilog2() as usize - 2;
+    (4 * shift + (us >> shift) as usize - 4).min(BUCKETS - 1)
+}
+
+fn end_us(bucket: usize) -> u64 {
+    (5 + bucket as u64 % 4) << (bucket / 4)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_bucket_ends_at_most_a_quarter_above_its_latencies() {
+        for us in (4..5_000).chain((5_000..60_000_000).step_by(997)) {
+            assert!(
+                (us..=us + us / 4).contains(&super::end_us(super::bucket(us))),
+                "{us}"
+            );
+        }
+    }
+}
