@@ -1,0 +1,66 @@
+// Drives the dashboard. Each line on standard output is a request to the test, which answers with an empty line.
+const assert = require("node:assert");
+const { once } = require("node:events");
+const { chromium } = require("playwright-core");
+
+const [executablePath, address, markup] = process.argv.slice(2);
+const pictures = process.env.TINYKV_TEST_PICTURES;
+
+async function tell(line) {
+  console.log(line);
+  await once(process.stdin, "data");
+}
+
+async function drive(page) {
+  const errors = [];
+  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+  page.on("pageerror", (error) => errors.push(error.message));
+  page.setDefaultTimeout(90_000);
+  const shows = (id, hasText) => page.locator(id, { hasText }).waitFor();
+  const shoot = async (name) => {
+    for (const width of [420, 1280]) {
+      for (const colorScheme of ["dark", "light"]) {
+        await page.setViewportSize({ width, height: 900 });
+        await page.emulateMedia({ colorScheme });
+        await page.screenshot({ fullPage: true, path: pictures && `${pictures}/${name}-${width}-${colorScheme}.png` });
+        assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `too wide at ${width}`);
+      }
+    }
+  };
+  await page.goto(`http://${address}/dashboard/`);
+  await shows("#live", /^live$/);
+  const live = await page.evaluate(() => performance.now());
+  await shows("#verdict", "All is well: 3 stores");
+  // Among many regions it shares its band.
+  await shows("#cell", process.env.TINYKV_TEST_REGIONS > 48 ? "busiest of" : markup);
+  await shows("#cell", /leaderstore \d+.*clients127.0.0.1/);
+  // Enough calls for each region to have its cell.
+  await shows("#speed", /p50\d.*p99\d.*calls\/s\d\d/);
+  assert.equal(await page.locator("img").count(), 0);
+  await tell("measure");
+  await shoot("healthy");
+  const paint = await page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime);
+  await tell(`first paint after ${Math.round(paint)} ms, live after ${Math.round(live)} ms`);
+
+  await page.locator("#heat").click({ position: { x: 1150, y: 290 } });
+  await shows("#cell", /keys(orders|users)/);
+  for (let row = 0; row < 50; row++) await page.keyboard.press("ArrowUp");
+  await shows("#cell", /keys(<img|first)/);
+  for (const key of ["Escape", "Shift+Tab", "ArrowRight"]) await page.keyboard.press(key);
+  assert(await page.isChecked("[value=reads]"));
+
+  await tell("kill a store");
+  await shows("#problems", /is disconnected.*since \d.*tinykv-ctl store drain/);
+  await shows("#risk", "without all replicas");
+  await shows("#safety", "complete regions0 of");
+  await shoot("troubled");
+  await tell("kill the leader");
+  await shows("#verdict", "has no leader");
+  assert.deepEqual(errors, []);
+}
+
+(async () => {
+  const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
+  await drive(await browser.newPage()).finally(() => browser.close());
+  process.stdin.destroy();
+})();

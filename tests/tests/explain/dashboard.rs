@@ -1,0 +1,146 @@
+//! The dashboard in headless Chromium, under load, from a member that does not lead.
+//!
+//! The long form is `TINYKV_TEST_REGIONS=1000 TINYKV_TEST_SECONDS=60 TINYKV_TEST_PICTURES=DIR`: it prints the first
+//! paint and the cost of an open page, and keeps the screenshots.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tinykv_client::RawClient;
+use tinykv_env::Prng;
+use tinykv_tests::cluster::operator::split;
+use tinykv_tests::cluster::{Cluster, Node, Usage, http, scenario};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, sleep};
+
+use super::{PATIENCE, client, planned, size};
+
+/// The first key of the busiest region.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_page_answers_an_operators_questions() {
+    let planned = planned(3, 3).with_store_arguments(&["--region-split-qps", "0"]);
+    let mut cluster = scenario::start(planned).await.expect("it starts");
+    cluster.json("member leader transfer placement-2");
+    let follower = cluster.placements()[0].clone();
+    assert!(
+        http::get(&follower, "/pd/api/v1/regions")
+            .await
+            .expect("forwarded")
+            .contains(r#""count":6"#)
+    );
+    let (status, sentence) = http::answer(&follower, "/dashboard/events?after=%3Cb%3E")
+        .await
+        .expect("an answer");
+    assert!(
+        status == 400 && sentence.starts_with("the only query is after="),
+        "{sentence}"
+    );
+    let (Ok(modules), Ok(chromium)) = (
+        std::env::var("TINYKV_TEST_NODE_MODULES"),
+        std::env::var("TINYKV_TEST_CHROMIUM"),
+    ) else {
+        return println!(
+            "SKIPPED: the dashboard needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES"
+        );
+    };
+    let prefixes = ["carts", "orders", "sessions", "users"].iter().cycle();
+    let mut keys: Vec<String> = (1..size("TINYKV_TEST_REGIONS", 3))
+        .zip(prefixes)
+        .map(|(at, prefix)| format!("{prefix}/{at:04}"))
+        .collect();
+    keys.push(MARKUP.to_owned());
+    keys.sort();
+    split(
+        &cluster.placements(),
+        &keys.iter().map(String::as_str).collect::<Vec<_>>(),
+        3 * PATIENCE,
+    )
+    .await
+    .expect("it splits");
+    let _load: JoinSet<()> = (0..4)
+        .map(|seed| load(client(&cluster), keys.clone(), seed))
+        .collect();
+    let without = percent_of_a_core(&cluster).await;
+
+    let mut browser = Command::new("node")
+        .args([
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/explain/dashboard.cjs"),
+            &chromium,
+            &follower,
+            MARKUP,
+        ])
+        .env("NODE_PATH", modules)
+        .env("HOME", cluster.log_dir())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("node starts");
+    let (mut lines, mut go_on) = (
+        BufReader::new(browser.stdout.take().expect("piped")).lines(),
+        browser.stdin.take().expect("piped"),
+    );
+    while let Some(line) = lines.next_line().await.expect("text") {
+        match line.as_str() {
+            "measure" => println!(
+                "all members: {without:.2} % of a core without the page, {:.2} with it",
+                percent_of_a_core(&cluster).await
+            ),
+            "kill a store" => cluster.kill(Node::Store(0)).expect("killed"),
+            "kill the leader" => {
+                (1..3).for_each(|at| cluster.kill(Node::Placement(at)).expect("killed"))
+            }
+            _ => println!("{line}"),
+        }
+        go_on.write_all(b"\n").await.expect("it waits");
+    }
+    assert!(browser.wait().await.expect("it ends").success());
+}
+
+async fn percent_of_a_core(cluster: &Cluster) -> f64 {
+    let ids = || (0..3).filter_map(|at| cluster.process_id(Node::Placement(at)));
+    let cpu = || {
+        ids()
+            .map(|id| Usage::of(id).expect("it runs").cpu)
+            .sum::<Duration>()
+    };
+    let time = Duration::from_secs(size("TINYKV_TEST_SECONDS", 1));
+    // Leaders are balanced meanwhile.
+    sleep(time / 2).await;
+    let before = cpu();
+    sleep(time).await;
+    100.0 * (cpu() - before).div_duration_f64(time)
+}
+
+/// Writes to a hot spot and to a place that wanders, and reads everywhere.
+async fn load(client: RawClient, keys: Vec<String>, seed: u64) {
+    let (mut random, mut pace, began) = (
+        Prng::new(seed),
+        interval(Duration::from_millis(10)),
+        Instant::now(),
+    );
+    loop {
+        pace.tick().await;
+        let key = |permille: u64| keys[permille as usize % 1_000 * keys.len() / 1_000].clone();
+        let _may_meet_a_dead_store = match random.below(8) {
+            0..3 => client.put(MARKUP, "value").await,
+            3..5 => {
+                client
+                    .put(
+                        key(200
+                            + began.elapsed().as_secs() * 4
+                            + random.below(50)
+                            + random.below(50)),
+                        "value",
+                    )
+                    .await
+            }
+            5 => client.put(key(random.below(1_000)), "value").await,
+            _ => client.get(key(random.below(1_000))).await.map(drop),
+        };
+    }
+}

@@ -1,0 +1,239 @@
+//! Types `transcript.txt`: every command as a table, as JSON, and refused. `UPDATE_TRANSCRIPT=1` records it anew.
+//!
+//! | line | meaning |
+//! | --- | --- |
+//! | `$ COMMAND` | followed by its first line, or by the fields of its JSON, or by `!` and its refusal; `#` is a number |
+//! | `% COMMAND` | the same for a command that goes on; it is ended after it has printed that |
+//! | `& COMMAND` | the same for one that depends on the reports of stores; it is repeated until it prints that |
+//! | `~ COMMAND` | repeated until it succeeds |
+//! | `= @NAME POINTER COMMAND` | names a value of its JSON |
+//! | `+ N` | starts a store |
+
+use std::fmt::Write;
+use std::process::Stdio;
+
+use serde_json::Value;
+use tinykv_tests::cluster::{Cluster, Node, free_ports};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use super::{ctl, planned, until};
+
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/explain/transcript.txt");
+
+#[tokio::test]
+async fn each_command_prints_what_the_transcript_says() {
+    let mut cluster = planned(1, 2);
+    for node in cluster.nodes() {
+        let files = [
+            ("CA", "ca.crt"),
+            ("CERT", "process.crt"),
+            ("KEY", "process.key"),
+        ];
+        let files = files.map(|(flag, file)| {
+            (
+                format!("TINYKV_TLS_{flag}"),
+                format!("{}/certs/{file}", cluster.log_dir().display()),
+            )
+        });
+        cluster.site(node).environment.extend(files);
+    }
+    let (recorded, mut typed) = (
+        std::fs::read_to_string(FILE).expect("the transcript"),
+        String::new(),
+    );
+    let is_update = std::env::var_os("UPDATE_TRANSCRIPT").is_some();
+    let mut names = vec![("@offset", free_offset().to_string())];
+    // Members that never start.
+    let ports = free_ports(2).expect("ports");
+    names.extend([
+        ("@second", ports[0].to_string()),
+        ("@third", ports[1].to_string()),
+    ]);
+    for line in recorded.lines().filter(|line| !line.starts_with(' ')) {
+        let (sign, rest) = line.split_once(' ').unwrap_or_default();
+        let fill = |text: &str| {
+            names.iter().rfold(text.to_owned(), |text, (name, value)| {
+                text.replace(name, value)
+            })
+        };
+        writeln!(typed, "{line}").expect("text");
+        match sign {
+            "$" | "%" | "&" => {
+                let mut shown = String::new();
+                until(line, async || {
+                    let printed = run(&cluster, &fill(rest), sign).await;
+                    shown = general(&printed.replace(&*cluster.log_dir().to_string_lossy(), "."));
+                    println!("{line}: {shown}");
+                    sign != "&" || is_update || recorded.contains(&format!("{line}\n  {shown}\n"))
+                })
+                .await;
+                writeln!(typed, "  {shown}").expect("text");
+            }
+            "~" => until(line, async || succeeds(&cluster, &fill(rest)).await).await,
+            "=" => {
+                let [name, pointer, command] = rest.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+                    panic!("{line}")
+                };
+                let mut value = None;
+                until(line, async || {
+                    let output = ctl(&cluster, &fill(command))
+                        .output()
+                        .await
+                        .expect("it runs");
+                    value = serde_json::from_slice::<Value>(&output.stdout)
+                        .unwrap_or_default()
+                        .pointer(pointer)
+                        .cloned();
+                    value.is_some()
+                })
+                .await;
+                names.push((name, value.unwrap_or_default().to_string().replace('"', "")));
+            }
+            "+" => cluster
+                .start(Node::Placement(0))
+                .and(cluster.start(Node::Store(rest.parse().expect(line))))
+                .expect("started"),
+            _ => {}
+        }
+    }
+    if is_update {
+        return std::fs::write(FILE, typed).expect("written");
+    }
+    for ((typed, recorded), number) in typed.lines().zip(recorded.lines()).zip(1..) {
+        assert_eq!(typed, recorded, "line {number}");
+    }
+}
+
+#[test]
+fn each_command_is_there_as_a_table_as_json_and_refused() {
+    let recorded = std::fs::read_to_string(FILE).expect("the transcript");
+    let cases: Vec<_> = recorded
+        .lines()
+        .zip(recorded.lines().skip(1))
+        .filter(|(line, _)| line.starts_with(['$', '%', '&']))
+        .collect();
+    let mut commands = vec![String::new()];
+    while let Some(command) = commands.pop() {
+        let help = std::process::Command::new(env!("CARGO_BIN_EXE_role"))
+            .args(format!("{command}-h").split(' '))
+            .output();
+        let help = String::from_utf8(help.expect("it runs").stdout).expect("text");
+        if let Some((_, listed)) = help.split_once("Commands:\n") {
+            let names = listed
+                .lines()
+                .map_while(|line| line.split_whitespace().next())
+                .filter(|name| *name != "help");
+            commands.extend(names.map(|name| format!("{command}{name} ")));
+            continue;
+        }
+        let own = || {
+            cases
+                .iter()
+                .filter(|(line, _)| format!("{} ", &line[2..]).starts_with(&command))
+        };
+        for kind in [(false, false), (true, false), (false, true)] {
+            assert!(
+                own().any(
+                    |(line, shown)| (line.ends_with("-o json"), shown.starts_with("  !")) == kind
+                ),
+                "{command}{kind:?}"
+            );
+        }
+    }
+}
+
+async fn succeeds(cluster: &Cluster, line: &str) -> bool {
+    ctl(cluster, line)
+        .output()
+        .await
+        .expect("it runs")
+        .status
+        .success()
+}
+
+async fn run(cluster: &Cluster, line: &str, sign: &str) -> String {
+    let (mut command, is_json) = (ctl(cluster, line), line.ends_with("-o json"));
+    command
+        .args(["-o", "table"].iter().filter(|_| !is_json))
+        .stdin(Stdio::null());
+    let mut text = String::new();
+    if sign == "%" {
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("it starts");
+        let mut output = BufReader::new(child.stdout.take().expect("piped"));
+        let read = async {
+            while output.read_line(&mut text).await.expect("text") > 0
+                && is_json
+                && serde_json::from_str::<Value>(&text).is_err()
+            {}
+        };
+        tokio::select! {
+            () = read => {}
+            () = until("writes for a watcher", async || !succeeds(cluster, "put watched value").await) => {}
+        }
+        // SAFETY: the child was not waited for, so its id cannot name another process.
+        unsafe {
+            libc::kill(
+                child.id().expect("not waited for").cast_signed(),
+                libc::SIGTERM,
+            )
+        };
+        child.wait().await.expect("it ends");
+    } else {
+        let output = command.output().await.expect("it runs");
+        let [printed, noted] =
+            [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
+        if printed.is_empty() && !output.status.success() {
+            return format!(
+                "! {}",
+                noted
+                    .lines()
+                    .find(|it| it.starts_with("tinykv-ctl:") || it.starts_with("error:"))
+                    .unwrap_or("(silent)")
+            );
+        }
+        text = if printed.is_empty() { noted } else { printed };
+    }
+    match serde_json::from_str(&text) {
+        Ok(json) if is_json => fields(&json),
+        _ => text.lines().next().unwrap_or("(silent)").to_owned(),
+    }
+}
+
+fn fields(json: &Value) -> String {
+    match json {
+        Value::Array(items) => format!("[{}]", items.first().map(fields).unwrap_or_default()),
+        Value::Object(object) => format!(
+            "{{{}}}",
+            object.keys().cloned().collect::<Vec<_>>().join(" ")
+        ),
+        other => other.to_string(),
+    }
+}
+
+/// Without what differs between runs: words with digits, units, the widths of columns.
+fn general(text: &str) -> String {
+    let is_number = |word: &str| {
+        word.contains(|it: char| it.is_ascii_digit())
+            || ["B", "KiB", "MiB"].contains(&word.trim_matches([')', ',', ':']))
+    };
+    let mut words: Vec<&str> = text
+        .split_whitespace()
+        .map(|word| if is_number(word) { "#" } else { word })
+        .collect();
+    words.dedup();
+    words.join(" ")
+}
+
+/// For a playground of one store.
+fn free_offset() -> u16 {
+    let offsets = std::iter::repeat_with(|| free_ports(1).expect("a port")[0] - 20_160);
+    let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    offsets
+        .into_iter()
+        .find(|offset| is_free(2_379 + offset) && is_free(6_380 + offset))
+        .expect("they do not end")
+}
