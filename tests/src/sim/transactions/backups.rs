@@ -44,6 +44,9 @@ impl Backups {
 
     async fn back_up(&self, previous: &mut BTreeMap<String, Part>) -> Result<(), GaveUp> {
         let timestamp = self.net.timestamp().await;
+        self.net
+            .sleep(Duration::from_millis(self.net.below(300)))
+            .await;
         let mut parts: Vec<Part> = Vec::new();
         for key in &self.keys {
             if parts
@@ -52,17 +55,13 @@ impl Backups {
             {
                 continue;
             }
-            let (begun, known) = (self.net.now(), previous.get(key));
-            let request = ExportRegionRequest {
-                timestamp,
-                previous: known.and_then(|it| it.stamp),
-                ..Default::default()
-            };
-            let part = self.net.call(key, request).await?.part.unwrap_or_else(|| {
-                self.history.probe("backup_kept_a_region");
-                known.expect("it named the state").clone()
-            });
-            self.record(&part, timestamp, begun).await;
+            let mut part = self.export(key, timestamp, previous.get(key)).await?;
+            // Only so soon is a busy region unchanged, with a version that was too new a moment ago.
+            if self.net.chance(2) {
+                part = self
+                    .export(key, self.net.timestamp().await, Some(&part))
+                    .await?;
+            }
             previous.insert(key.clone(), part.clone());
             parts.push(part);
         }
@@ -72,6 +71,26 @@ impl Backups {
             }
         }
         Ok(())
+    }
+
+    async fn export(
+        &self,
+        key: &str,
+        timestamp: u64,
+        known: Option<&Part>,
+    ) -> Result<Part, GaveUp> {
+        let begun = self.net.now();
+        let request = ExportRegionRequest {
+            timestamp,
+            previous: known.and_then(|it| it.stamp),
+            ..Default::default()
+        };
+        let part = self.net.call(key, request).await?.part.unwrap_or_else(|| {
+            self.history.probe("backup_kept_a_region");
+            known.expect("it named the state").clone()
+        });
+        self.record(&part, timestamp, begun).await;
+        Ok(part)
     }
 
     async fn record(&self, part: &Part, timestamp: u64, begun: Duration) {
