@@ -26,7 +26,7 @@ pub(crate) struct Cluster {
     /// How long a call may take.
     limit: Duration,
     runtime: Handle,
-    /// What goes on after a call has returned.
+    /// Tasks that continue after a call has returned.
     background: Mutex<JoinSet<()>>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) const WAIT_FOR_OLDER: Duration = Duration::from_millis(50);
 /// The lock of another transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
-    /// What is locked.
+    /// The locked key.
     pub(crate) key: Bytes,
     /// The transaction's primary key.
     pub(crate) primary: Bytes,

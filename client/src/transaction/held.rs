@@ -120,7 +120,7 @@ impl Holder {
             .await
     }
 
-    /// What fails here is done by the clients that meet the locks.
+    /// After a failure here, the clients that meet the locks resolve them.
     async fn end(self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
         let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
         keys.sort();

@@ -1,4 +1,4 @@
-//! What operators look at: the locks that transactions hold, and those that dead clients have left.
+//! Lists for operators the locks that transactions hold, and those that dead clients have left.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +30,11 @@ pub struct HeldLock {
     pub age: Duration,
     /// How long its locks live from its beginning, as this one says.
     pub life: Duration,
-    /// What has become of the transaction.
+    /// The state of the transaction.
     pub state: TransactionState,
 }
 
-/// What has become of a transaction.
+/// The state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionState {

@@ -17,7 +17,7 @@ use super::workload::{Operation, Workload};
 /// Values are cut out of so many random bytes beside their own length.
 const POOL_BYTES: usize = 1 << 20;
 
-/// What callers share who have the same connections.
+/// The shared state of callers on the same connections.
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
     pub(super) plain: RawClient,

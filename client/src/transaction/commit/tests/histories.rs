@@ -12,7 +12,7 @@ const CLIENTS: u64 = 4;
 /// Regions: a request locks keys of one.
 const REGIONS: u64 = 2;
 
-/// What has to happen in some history, or the test proves little.
+/// Events that must occur in some history, or the test proves little.
 #[derive(Debug, Default)]
 struct Seen {
     committed: u32,
@@ -27,7 +27,7 @@ struct Seen {
     later: u32,
 }
 
-/// A request that nobody waits for.
+/// A request whose client has stopped waiting.
 type Late = Box<dyn Fn(&mut Store)>;
 
 struct World {
