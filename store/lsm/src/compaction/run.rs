@@ -4,6 +4,9 @@
 //! Whoever runs it takes one part after the other; other threads may join in and take parts, too.
 //! Whoever is through with the last part installs the result of all in one edit, so for readers
 //! and crashes there is one compaction, whoever did how much of it.
+//!
+//! A table of the lower level into which no newer key falls stays as it is. That is the common case in a store: a
+//! flush holds the states of regions and the keys of a few busy ones, so its range spans all idle ones.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +26,7 @@ use crate::range::KeyRange;
 use crate::table::{Fetch, TableSettings};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::{TableFile, Version, VersionEdit};
+use crate::version::{TableFile, Version, VersionEdit, any_touches};
 
 /// A part holds at least so many times the size of an output table.
 const PART_TABLES_MIN: u64 = 2;
@@ -53,6 +56,8 @@ struct Plan {
     cuts: Vec<Bytes>,
     /// Tables that a range delete took whole are not read.
     inputs: Tables,
+    /// Tables of the lower level that stay. Each is at the start of a part, so that no output spans it.
+    spared: Vec<Arc<TableFile>>,
 }
 
 #[derive(Debug)]
@@ -178,8 +183,13 @@ impl Compaction {
             let meta = file.meta();
             !tombstones.covers_all(&meta.range, meta.largest_sequence)
         };
-        let inputs: Tables = choice.inputs.clone();
-        let inputs: Tables = inputs.into_iter().filter(|(_, f)| is_read(f)).collect();
+        let (mut inputs, mut spared) = (Tables::new(), Vec::new());
+        for (level, file) in choice.inputs.iter().filter(|(_, file)| is_read(file)) {
+            match *level > choice.from && self.may_spare(inner, file)? {
+                true => spared.push(file.clone()),
+                false => inputs.push((*level, file.clone())),
+            }
+        }
         let bytes: u64 = inputs.iter().map(|(_, file)| file.meta().size).sum();
         let options = &inner.options;
         let parts = bytes / options.table_bytes_max.saturating_mul(PART_TABLES_MIN);
@@ -194,12 +204,31 @@ impl Compaction {
                 stretches.extend(file.table()?.partition_stretches());
             }
         }
+        let mut cuts = extent::divide(stretches, parts);
+        cuts.extend(spared.iter().map(|file| file.meta().range.start.clone()));
+        cuts.sort();
+        cuts.dedup();
         Ok(Plan {
-            cuts: extent::divide(stretches, parts),
+            cuts,
             tombstones,
             kept,
             inputs,
+            spared,
         })
+    }
+
+    /// Whether a table of the lower level would only be copied.
+    fn may_spare(&self, inner: &Inner, file: &TableFile) -> Result<bool, LsmError> {
+        let meta = file.meta();
+        if meta.is_small(&inner.options) || meta.range_tombstones > 0 {
+            return Ok(false);
+        }
+        let upper = self
+            .choice
+            .inputs
+            .iter()
+            .take_while(|(level, _)| *level == self.choice.from);
+        Ok(!any_touches(upper.map(|(_, file)| file), &meta.range)?)
     }
 
     /// The levels below the one that the result goes to.
@@ -311,7 +340,12 @@ impl Compaction {
 
     /// Out with the inputs, in with these.
     fn edit(&self, added: &Tables) -> VersionEdit {
-        let inputs = self.choice.inputs.iter();
+        let spared = self.plan.get().map_or(&[][..], |plan| &plan.spared);
+        let inputs = self
+            .choice
+            .inputs
+            .iter()
+            .filter(|(_, file)| !spared.iter().any(|it| Arc::ptr_eq(it, file)));
         VersionEdit {
             removed: inputs.map(|(_, f)| f.meta().number).collect(),
             added: added

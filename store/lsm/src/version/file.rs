@@ -7,11 +7,15 @@ use tinykv_sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tinykv_env::Env;
 use tinykv_sync::Mutex;
 
-use crate::LsmError;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
+use crate::key;
 use crate::range::KeyRange;
-use crate::table::{Properties, Table, TableSource, TableSummary};
+use crate::table::{Fetch, Properties, Table, TableIter, TableSource, TableSummary};
+use crate::{LsmError, LsmOptions};
+
+/// A table is small below one part in so many of a full one.
+const SMALL_PARTS: u64 = 64;
 
 /// Where the table of this number stands.
 pub(crate) fn table_path(dir: &Path, number: u64) -> PathBuf {
@@ -68,6 +72,11 @@ impl FileMeta {
             range_tombstones: properties.range_tombstones,
             raw_bytes: properties.raw_bytes,
         }
+    }
+
+    /// Whether it is better merged with its neighbours than kept as a file.
+    pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
+        self.raw_bytes < options.table_bytes_max / SMALL_PARTS
     }
 }
 
@@ -183,4 +192,29 @@ impl Drop for TableFile {
             self.context.changes.note();
         }
     }
+}
+
+/// Whether one of the tables has a key or a range tombstone in the range. May read a block of each.
+pub(crate) fn any_touches<'a>(
+    files: impl IntoIterator<Item = &'a Arc<TableFile>>,
+    range: &KeyRange,
+) -> Result<bool, LsmError> {
+    for file in files
+        .into_iter()
+        .filter(|file| file.meta.range.overlaps(range))
+    {
+        let table = file.table()?;
+        let mut deleted = table
+            .tombstones()
+            .iter()
+            .map(|it| KeyRange::half_open(it.start.clone(), it.end.clone()));
+        let mut keys = TableIter::new(Arc::clone(&table), Fetch::Read);
+        keys.seek(&key::encode_seek(&range.start, key::SEQUENCE_MAX))?;
+        if keys.valid() && range.contains(key::user(keys.key()))
+            || deleted.any(|it| it.overlaps(range))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

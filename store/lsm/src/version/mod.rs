@@ -9,7 +9,7 @@ mod file;
 mod manifest;
 
 pub(crate) use edit::VersionEdit;
-pub(crate) use file::{FileContext, FileMeta, ObsoleteFiles, TableFile, table_path};
+pub(crate) use file::{FileContext, FileMeta, ObsoleteFiles, TableFile, any_touches, table_path};
 pub(crate) use manifest::CURRENT_TMP;
 pub(crate) use manifest::{
     Manifest, ManifestState, Recovered, is_manifest_name, manifest_name, recover, write_fresh,

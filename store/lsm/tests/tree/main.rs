@@ -21,6 +21,7 @@ mod limits;
 mod middle;
 mod model;
 mod reclaim;
+mod rewrites;
 mod small_tables;
 mod space;
 mod statistics;

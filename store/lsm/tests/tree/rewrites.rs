@@ -1,0 +1,60 @@
+//! Data that does not change is not written again.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bytes::Bytes;
+use tinykv_env::{Prng, SimEnv};
+
+use crate::support::{Change, Driver, Map, Step, check_all, tiny, value};
+
+fn open() -> Driver {
+    Driver::open(&SimEnv::new(1).shared(), Path::new("/tree"), tiny()).expect("open")
+}
+
+fn pairs(prefix: &str, count: usize) -> Map {
+    let mut random = Prng::new(1);
+    (0..count)
+        .map(|at| (format!("{prefix}{at:04}").into(), value(&mut random, at)))
+        .collect()
+}
+
+/// Writes changes beside the lowest and the highest key, flushes them and runs all compactions.
+fn write(driver: &mut Driver, changes: impl IntoIterator<Item = Change>) {
+    let ends = ["a", "z"].map(|key| Change::Delete(Bytes::from(key)));
+    for step in [
+        Step::Write(changes.into_iter().chain(ends).collect()),
+        Step::Flush,
+        Step::Settle,
+    ] {
+        driver.step(&step).expect("step");
+    }
+}
+
+/// Names and sizes.
+fn tables(driver: &Driver) -> BTreeSet<(String, u64)> {
+    let files = driver.env.list_dir(&driver.dir).expect("list").into_iter();
+    files
+        .filter(|it| it.name.ends_with(".sst"))
+        .map(|it| (it.name, it.len))
+        .collect()
+}
+
+#[test]
+fn a_compaction_spares_the_tables_between_its_keys() {
+    let (mut driver, mut all) = (open(), pairs("k", 1_000));
+    write(
+        &mut driver,
+        all.clone()
+            .into_iter()
+            .map(|(key, value)| Change::Put(key, value)),
+    );
+    write(&mut driver, []);
+    let before = tables(&driver);
+    assert!(before.len() > 10, "{before:?}");
+
+    write(&mut driver, [Change::Delete("k0500".into())]);
+    all.remove(&b"k0500"[..]);
+    assert_eq!(before.difference(&tables(&driver)).count(), 1);
+    check_all(&driver.lsm.snapshot(), &all, "afterwards");
+}
