@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{LsmError, key};
+use crate::{LsmError, TableImage, key};
 
 /// Whose applied index is advanced: a Raft group, or the one local log of a standalone engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +30,8 @@ pub enum Operation {
         /// The first key after it that stays; never empty.
         end: Bytes,
     },
+    /// Every key of the table has its value from now on.
+    Ingest(TableImage),
 }
 
 impl Operation {
@@ -39,6 +41,7 @@ impl Operation {
             Operation::Put { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),
             Operation::DeleteRange { start, end } => start.len() + end.len(),
+            Operation::Ingest(table) => table.bytes().len(),
         };
         len as u64
     }
@@ -97,6 +100,13 @@ impl WriteBatch {
             self.bytes += (start.len() + end.len()) as u64;
             self.operations.push(Operation::DeleteRange { start, end });
         }
+        self
+    }
+
+    /// Sets all keys of a finished table, at a cost that does not depend on how many there are.
+    pub fn ingest(&mut self, table: TableImage) -> &mut WriteBatch {
+        self.bytes += table.bytes().len() as u64;
+        self.operations.push(Operation::Ingest(table));
         self
     }
 
@@ -164,6 +174,7 @@ impl WriteBatch {
                 Operation::DeleteRange { start, end } => {
                     key::check_lengths(start.len().max(end.len()), 0)?;
                 }
+                Operation::Ingest(_) => {}
             }
         }
         Ok(())

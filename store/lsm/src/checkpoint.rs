@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::LsmError;
 use crate::iter::{Merge, Source};
-use crate::table::{TableSettings, TableWriter};
+use crate::table::{Fetch, TableSettings, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, ManifestState, Version, table_path, write_fresh};
@@ -51,7 +51,15 @@ fn write_memtables(
     let (env, path) = (&inner.context.env, table_path(dir, number));
     let mut writer =
         TableWriter::create(env, &path, TableSettings::new(&inner.options, false), false)?;
-    let mut merge = Merge::new(memtables().map(|it| Source::Memtable(it.iter())).collect());
+    let tables = memtables()
+        .flat_map(|it| it.tables())
+        .map(|it| it.source(Fetch::ReadOnce));
+    let mut merge = Merge::new(
+        memtables()
+            .map(|it| Source::Memtable(it.iter()))
+            .chain(tables)
+            .collect(),
+    );
     let mut last: Option<Vec<u8>> = None;
     merge.first()?;
     while merge.valid() {

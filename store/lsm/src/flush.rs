@@ -1,6 +1,9 @@
 //! Writes closed memtables to a table of level 0.
+//!
+//! An attached table becomes a file of its own, in the deepest level above all older keys of its range. It is merged
+//! like other writes if it is small, if the memtables hold more of its range, or if no level has room there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
@@ -8,14 +11,17 @@ use tinykv_mutants::{Mutant, planted};
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
 use crate::build::{Output, build_tables};
+use crate::compaction::Busy;
 use crate::iter::{Merge, Source};
-use crate::job::JobReport;
+use crate::job::{JobReport, RangeClaim};
 use crate::memtable::Memtable;
+use crate::range::KeyRange;
 use crate::reclaim;
-use crate::table::TableSettings;
+use crate::table::{Fetch, TableSettings};
+use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::VersionEdit;
+use crate::version::{FileMeta, TableFile, VersionEdit, any_touches};
 
 /// The moves of applied indexes in these memtables (oldest first) taken together.
 pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId, AppliedChange> {
@@ -32,9 +38,28 @@ pub(crate) fn run(inner: &Arc<Inner>, memtables: &[Arc<Memtable>]) -> Result<Job
     let fragments: Vec<Arc<Fragments>> = memtables.iter().map(|m| m.fragments()).collect();
     let tombstones = Fragments::merge(fragments.iter().map(Arc::as_ref), u64::MAX);
     let covered = reclaim::claim_covered(inner, &tombstones);
-    let sources = memtables
+    let mut sources: Vec<_> = memtables
         .iter()
-        .map(|memtable| Source::Memtable(memtable.iter()));
+        .map(|memtable| Source::Memtable(memtable.iter()))
+        .collect();
+    let tables: Vec<_> = memtables.iter().flat_map(|it| it.tables()).collect();
+    let mut whole = Vec::new();
+    for table in &tables {
+        let range = table.range();
+        let is_alone = tables
+            .iter()
+            .filter(|it| it.range().overlaps(range))
+            .count()
+            == 1
+            && !memtables
+                .iter()
+                .any(|it| it.overlaps(&range.start, &range.end));
+        let is_kept = is_alone && !table.image.meta().is_small(&inner.options);
+        match is_kept.then(|| claim_level(inner, range)).flatten() {
+            Some((level, claim)) => whole.push((level, table, claim)),
+            None => sources.push(table.source(Fetch::ReadOnce)),
+        }
+    }
     let output = Output {
         level: 0,
         settings: TableSettings::new(&inner.options, false),
@@ -45,8 +70,19 @@ pub(crate) fn run(inner: &Arc<Inner>, memtables: &[Arc<Memtable>]) -> Result<Job
         start: None,
         end: None,
     };
-    let mut merge = Merge::new(sources.collect());
-    let added = build_tables(inner, &mut merge, &output, |_| false, &mut |_| ())?;
+    let mut merge = Merge::new(sources);
+    let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut |_| ())?;
+    if !whole.is_empty() {
+        let written = whole
+            .iter()
+            .try_for_each(|(level, table, _)| write_whole(inner, *level, table, &mut added));
+        written
+            .and_then(|()| inner.sync_dir())
+            .inspect_err(|error| {
+                let numbers: Vec<u64> = added.iter().map(|(_, file)| file.meta().number).collect();
+                inner.remove_tables(&numbers, error);
+            })?;
+    }
     let report = JobReport {
         bytes_read: 0,
         bytes_written: added.iter().map(|(_, file)| file.meta().size).sum(),
@@ -69,4 +105,45 @@ pub(crate) fn run(inner: &Arc<Inner>, memtables: &[Arc<Memtable>]) -> Result<Job
     inner.commit_or_remove(edit, added, memtables, None)?;
     inner.counters.flushed(&report);
     Ok(report)
+}
+
+/// The deepest sorted level for a new table of this range; compactions keep away from there.
+fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClaim)> {
+    // Keys only move down, so this stays true without the lock. A table that cannot be read may hold any key.
+    let is_above = |(_, files): &(usize, &[Arc<TableFile>])| {
+        any_touches(*files, range).is_ok_and(|touches| !touches)
+    };
+    let depth = inner.state().version.levels().take_while(is_above).count();
+
+    let mut jobs = inner.jobs.lock();
+    let state = inner.state();
+    let level = (1..depth).rev().find(|&level| {
+        !state.version.overlaps(level, range)
+            && !jobs.busy.values().any(|it| it.meets((level, level), range))
+    })?;
+    let busy = Busy {
+        levels: (level, level),
+        range: range.clone(),
+        files: BTreeSet::new(),
+        output_bytes: 0,
+    };
+    Some((level, jobs.claim(inner, busy)))
+}
+
+/// Writes and syncs the file of a table. It is in `added` as soon as it exists.
+fn write_whole(
+    inner: &Inner,
+    level: usize,
+    table: &AttachedTable,
+    added: &mut Vec<(usize, Arc<TableFile>)>,
+) -> Result<(), LsmError> {
+    let meta = FileMeta {
+        number: inner.new_file_number(),
+        ..table.image.meta().clone()
+    };
+    let named = TableFile::new(meta.ingested(table.sequence), &inner.context);
+    let file = inner.context.env.create(&named.path())?;
+    added.push((level, named));
+    file.write_at(table.image.bytes(), 0)?;
+    file.sync_data().map_err(LsmError::from_sync)
 }

@@ -175,6 +175,10 @@ fn flush_overlapping(
     let overlapped = state.memtables().any(|memtable| {
         origin.is_some_and(|origin| memtable.mentions(origin))
             || ranges.iter().any(|r| memtable.overlaps(&r.start, &r.end))
+            || memtable
+                .tables()
+                .iter()
+                .any(|it| ranges.iter().any(|r| r.overlaps(it.range())))
     });
     // Ingested tables are not merged with each other while a memtable is older than they are.
     let (tables, from) = (state.version.level(0).iter(), state.unflushed_from());
@@ -283,10 +287,8 @@ fn build(
         let path = table_path(&context.dir, number);
         context.env.hard_link(table.path(), &path)?;
         created.push(number);
-        let mut meta = FileMeta::from_parts(number, table.size(), table.tag(), table.properties());
-        meta.sequence = Some(sequence);
-        meta.smallest_sequence = sequence;
-        meta.largest_sequence = sequence;
+        let meta = FileMeta::from_parts(number, table.size(), table.tag(), table.properties())
+            .ingested(sequence);
         added.push((level, TableFile::new(meta, context)));
     }
     if !added.is_empty() {

@@ -54,6 +54,7 @@ mod job;
 mod reclaim;
 mod space;
 mod sst_writer;
+mod table_image;
 
 mod changes;
 mod extent;
@@ -86,4 +87,5 @@ pub use salvage::{Loss, Losses};
 pub use snapshot::{Cached, Snapshot};
 pub use sst_writer::{SstSummary, SstWriter};
 pub use statistics::{LevelStatistics, Statistics};
+pub use table_image::TableImage;
 pub use tree::Lsm;

@@ -1,5 +1,5 @@
-//! The memtable: a skip list of internal keys, the range tombstones, and the applied indexes of
-//! everything in it.
+//! The memtable: a skip list of internal keys, the range tombstones, attached tables, and the
+//! applied indexes of everything in it.
 //!
 //! One writer at a time (the tree's write lock), any number of readers without a lock. A reader
 //! sees what its sequence lets it see, so entries that arrive later do not disturb it.
@@ -14,11 +14,14 @@ use bytes::Bytes;
 use tinykv_sync::ArcSwap;
 use tinykv_sync::Mutex;
 
+use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
 use crate::skiplist::{self, Entry, SkipList};
-use crate::table::Stretch;
+use crate::table::{Fetch, Getter, Lookup, Stretch};
+use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
+use crate::tree::Inner;
 
 /// What a range tombstone costs besides its bytes, about.
 const RANGE_OVERHEAD_BYTES: u64 = 128;
@@ -26,6 +29,8 @@ const RANGE_OVERHEAD_BYTES: u64 = 128;
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
 /// Range tombstones at which a memtable counts as full, so that cutting them stays cheap.
 const RANGE_TOMBSTONES_MAX: usize = 1024;
+/// The same for attached tables, each of which a lookup has to consider.
+const TABLES_MAX: u64 = 64;
 /// Of every so many bytes written one key is remembered as a sample.
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// A memtable up to this size, and so of at most 2048 entries, is walked instead.
@@ -44,6 +49,10 @@ pub(crate) struct Found {
 pub(crate) struct Memtable {
     list: Arc<SkipList>,
     fragments: ArcSwap<Fragments>,
+    /// Oldest first.
+    tables: Mutex<Vec<Arc<AttachedTable>>>,
+    /// Their number; spares readers the lock.
+    table_count: AtomicU64,
     /// Memory it takes, about.
     bytes: AtomicU64,
     /// The oldest sequence in it; `u64::MAX` while empty.
@@ -83,6 +92,8 @@ impl Memtable {
         Memtable {
             list: Arc::new(SkipList::new(bytes)),
             fragments: ArcSwap::from_pointee(Fragments::default()),
+            tables: Mutex::default(),
+            table_count: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             first_sequence: AtomicU64::new(u64::MAX),
             last_sequence: AtomicU64::new(0),
@@ -94,7 +105,7 @@ impl Memtable {
     }
 
     /// Adds a batch whose operations get the sequences from `first` on; says whether one deletes.
-    pub(crate) fn insert(&self, batch: &WriteBatch, first: u64) -> bool {
+    pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, first: u64) -> bool {
         let before = self.bytes();
         if before == 0 && !batch.operations().is_empty() {
             self.first_sequence.store(first, Ordering::Release);
@@ -117,6 +128,12 @@ impl Memtable {
                     let old = fragments.unwrap_or_else(|| Fragments::clone(&self.fragments.load()));
                     fragments = Some(old.with(start, end, sequence));
                     RANGE_OVERHEAD_BYTES + operation.bytes()
+                }
+                Operation::Ingest(image) => {
+                    let table = image.attach(sequence, tree.new_file_number(), &tree.context.cache);
+                    self.tables.lock().push(Arc::new(table));
+                    self.table_count.fetch_add(1, Ordering::Release);
+                    operation.bytes()
                 }
             };
             if bytes / SAMPLE_BYTES > sampled
@@ -143,9 +160,17 @@ impl Memtable {
         has_deletes
     }
 
-    /// Walks its keys.
+    /// Walks its keys, without those of its tables.
     pub(crate) fn iter(&self) -> skiplist::Iter {
         skiplist::Iter::new(self.list.clone())
+    }
+
+    /// Its attached tables, oldest first.
+    pub(crate) fn tables(&self) -> Vec<Arc<AttachedTable>> {
+        match self.table_count.load(Ordering::Acquire) {
+            0 => Vec::new(),
+            _ => self.tables.lock().clone(),
+        }
     }
 
     pub(crate) fn first_sequence(&self) -> u64 {
@@ -183,9 +208,10 @@ impl Memtable {
         self.last_sequence() > 0
     }
 
-    /// Whether it should be closed for its range tombstones alone.
+    /// Whether it should be closed for the number of its range tombstones or tables.
     pub(crate) fn is_fragmented(&self) -> bool {
         self.fragments.load().len() >= RANGE_TOMBSTONES_MAX
+            || self.table_count.load(Ordering::Relaxed) >= TABLES_MAX
     }
 
     pub(crate) fn applied(&self) -> BTreeMap<OriginId, AppliedChange> {
@@ -200,7 +226,7 @@ impl Memtable {
         self.fragments.load_full()
     }
 
-    /// Whether any key or range tombstone of it lies in `start..=end`.
+    /// Whether any key or range tombstone of it lies in `start..=end`. Its tables do not count.
     pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let seek = key::encode_seek(start, key::SEQUENCE_MAX);
         let first = self.list.seek(&seek);
@@ -255,7 +281,23 @@ impl Memtable {
     }
 
     /// The newest version at or before the sequence of `seek`, which is the user key's seek key.
-    pub(crate) fn get(&self, seek: &[u8]) -> Option<Found> {
+    pub(crate) fn get(&self, seek: &[u8]) -> Result<Option<Found>, LsmError> {
+        let (user, listed) = (key::user(seek), self.get_listed(seek));
+        for attached in self.tables().iter().rev() {
+            if attached.image.spans(user)
+                && listed
+                    .as_ref()
+                    .is_none_or(|it| it.sequence < attached.sequence)
+                && let Lookup::Found(found) =
+                    Getter::new(Arc::clone(&attached.table), Fetch::Read).get(user, seek)?
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(listed)
+    }
+
+    fn get_listed(&self, seek: &[u8]) -> Option<Found> {
         let entry = self.list.get(seek)?;
         let (sequence, kind) = key::split_trailer(entry.key())?;
         let value = (kind == Kind::Put as u8).then(|| entry.value());

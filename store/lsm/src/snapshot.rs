@@ -123,7 +123,7 @@ impl Snapshot {
             .map(|&index| Asked::new(keys[index].as_ref(), self.sequence))
             .collect();
         for asked in &mut asked {
-            asked.answer = self.look_into_memtables(asked);
+            asked.answer = self.look_into_memtables(asked)?;
         }
         self.look_into_tables(&mut asked, Fetch::Read)?;
         let mut values = vec![None; keys.len()];
@@ -185,6 +185,11 @@ impl Snapshot {
         let mut tombstones: Vec<Arc<Fragments>> = Vec::new();
         for memtable in self.state.memtables() {
             sources.push(Source::Memtable(memtable.iter()));
+            let tables = memtable
+                .tables()
+                .into_iter()
+                .filter(|it| in_bounds(it.range(), lower, upper));
+            sources.extend(tables.map(|it| it.source(Fetch::Read)));
             tombstones.push(memtable.fragments());
         }
         for (level, files) in self.state.version.levels() {
@@ -228,7 +233,7 @@ impl Snapshot {
 
     fn lookup(&self, user: &[u8], fetch: Fetch) -> Result<Cached, LsmError> {
         let mut asked = Asked::new(user, self.sequence);
-        asked.answer = self.look_into_memtables(&mut asked);
+        asked.answer = self.look_into_memtables(&mut asked)?;
         if asked.answer.is_none() {
             self.look_into_tables(std::slice::from_mut(&mut asked), fetch)?;
         }
@@ -236,18 +241,18 @@ impl Snapshot {
     }
 
     /// What the memtables, newest first, decide about a key; `None`: look further.
-    fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Option<Cached> {
+    fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Result<Option<Cached>, LsmError> {
         for memtable in self.state.memtables() {
             asked.cover = asked.cover.max(memtable.cover(asked.user, self.sequence));
-            if let Some(found) = memtable.get(&asked.seek) {
-                return Some(decide(found.sequence, found.value, asked.cover));
+            if let Some(found) = memtable.get(&asked.seek)? {
+                return Ok(Some(decide(found.sequence, found.value, asked.cover)));
             }
             if asked.cover > 0 {
                 // All there is further on is older.
-                return Some(Cached::Missing);
+                return Ok(Some(Cached::Missing));
             }
         }
-        None
+        Ok(None)
     }
 
     /// Asks the tables, newest first, about keys in their order.

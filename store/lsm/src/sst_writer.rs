@@ -58,11 +58,7 @@ impl SstWriter {
     /// # Errors
     /// `InvalidInput` if it does not rise or is too long.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), LsmError> {
-        if self.entries > 0 && key <= key::user(self.writer.last_key()) {
-            return Err(LsmError::invalid("keys of a table must rise"));
-        }
-        key::check_lengths(key.len(), value.len())?;
-        self.writer.add(&key::encode(key, 0, Kind::Put), value)?;
+        add_external(&mut self.writer, key, value)?;
         self.entries += 1;
         Ok(())
     }
@@ -93,4 +89,17 @@ impl SstWriter {
             largest: summary.properties.largest,
         }))
     }
+}
+
+/// Adds a pair to a table that is made outside a tree.
+pub(crate) fn add_external(
+    writer: &mut TableWriter,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), LsmError> {
+    if !writer.last_key().is_empty() && key <= key::user(writer.last_key()) {
+        return Err(LsmError::invalid("keys of a table must rise"));
+    }
+    key::check_lengths(key.len(), value.len())?;
+    writer.add(&key::encode(key, 0, Kind::Put), value)
 }

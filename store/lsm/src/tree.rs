@@ -136,7 +136,10 @@ impl Lsm {
             self.inner.replace_active();
             state = self.inner.state();
         }
-        if state.active.insert(batch, writer.last_sequence + 1) {
+        if state
+            .active
+            .insert(&self.inner, batch, writer.last_sequence + 1)
+        {
             reclaim::on_delete(&self.inner, &state.active);
         }
         for (origin, change) in moves {

@@ -30,6 +30,7 @@ pub(super) fn encode(batch: &WriteBatch) -> Bytes {
                 put_bytes(&mut out, start);
                 put_bytes(&mut out, end);
             }
+            Operation::Ingest(_) => unreachable!("such a batch is refused"),
         }
     }
     Bytes::from(out)

@@ -302,7 +302,12 @@ fn validate(batch: &WriteBatch, bytes_max: u64) -> Result<(), EngineError> {
     for operation in batch.operations() {
         let (Operation::Put { key, .. }
         | Operation::Delete { key }
-        | Operation::DeleteRange { end: key, .. }) = operation;
+        | Operation::DeleteRange { end: key, .. }) = operation
+        else {
+            return Err(EngineError::InvalidInput(
+                "a standalone store ingests no tables".to_owned(),
+            ));
+        };
         if key.is_empty() {
             return Err(EngineError::InvalidInput("a key is empty".to_owned()));
         }

@@ -193,6 +193,7 @@ fn apply(model: &mut Model, batch: &WriteBatch) {
             Operation::DeleteRange { start, end } => {
                 model.retain(|key, _| key < start || key >= end);
             }
+            Operation::Ingest(_) => unreachable!("none is generated"),
         }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct Busy {
 }
 
 impl Busy {
-    fn meets(&self, levels: (usize, usize), range: &KeyRange) -> bool {
+    pub(crate) fn meets(&self, levels: (usize, usize), range: &KeyRange) -> bool {
         // What is merged within level 0 stays above everything that goes down from there.
         let is_level_zero = self.levels == (0, 0);
         let meets = self.levels.0 <= levels.1 && levels.0 <= self.levels.1;

@@ -13,12 +13,9 @@ use crate::version::TableFile;
 
 /// A sorted run of internal keys, walked in both directions.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a merge has few sources, and every step goes through one"
-)]
 pub(crate) enum Source {
     Memtable(skiplist::Iter),
+    Table(TableIter),
     Level(LevelIter),
 }
 
@@ -26,6 +23,7 @@ impl Source {
     pub(crate) fn valid(&self) -> bool {
         match self {
             Source::Memtable(iter) => iter.valid(),
+            Source::Table(iter) => iter.valid(),
             Source::Level(iter) => iter.valid(),
         }
     }
@@ -33,6 +31,7 @@ impl Source {
     pub(crate) fn key(&self) -> &[u8] {
         match self {
             Source::Memtable(iter) => iter.key(),
+            Source::Table(iter) => iter.key(),
             Source::Level(iter) => iter.key(),
         }
     }
@@ -40,6 +39,7 @@ impl Source {
     pub(crate) fn value(&self) -> Bytes {
         match self {
             Source::Memtable(iter) => iter.value(),
+            Source::Table(iter) => iter.value(),
             Source::Level(iter) => iter.value(),
         }
     }
@@ -47,6 +47,14 @@ impl Source {
     pub(crate) fn apply(&mut self, step: Step<'_>) -> Result<(), LsmError> {
         match self {
             Source::Level(iter) => iter.apply(step),
+            Source::Table(iter) => match step {
+                Step::First => iter.first(),
+                Step::Last => iter.last(),
+                Step::Next => iter.next(),
+                Step::Prev => iter.prev(),
+                Step::Seek(target) => iter.seek(target),
+                Step::SeekBefore(target) => iter.seek_before(target),
+            },
             Source::Memtable(iter) => {
                 match step {
                     Step::First => iter.first(),

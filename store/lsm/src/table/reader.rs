@@ -1,11 +1,10 @@
 //! An open table.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_env::{Env, FileHandle};
+use tinykv_env::Env;
 
 use super::ahead::ReadAhead;
 use super::block::{Block, BlockIter};
@@ -14,6 +13,7 @@ use super::format::{
     self, BLOCK_TRAILER_BYTES, FOOTER_BYTES, FORMAT_VERSION, Footer, FooterError, Handle,
     Properties,
 };
+use super::medium::Medium;
 use crate::LsmError;
 use crate::cache::{BlockCache, Cached, FilterCounters};
 use crate::codec::{Malformed, Reader};
@@ -69,7 +69,7 @@ pub(super) struct Partition {
 #[derive(Debug)]
 pub(crate) struct Table {
     source: TableSource,
-    env: Arc<dyn Env>,
+    medium: Medium,
     size: u64,
     tag: u32,
     salt: u64,
@@ -85,9 +85,16 @@ impl Table {
         source: TableSource,
         cache: &Arc<BlockCache>,
     ) -> Result<Table, LsmError> {
+        Table::open_in(Medium::Disk(env.clone()), source, cache)
+    }
+
+    pub(crate) fn open_in(
+        medium: Medium,
+        source: TableSource,
+        cache: &Arc<BlockCache>,
+    ) -> Result<Table, LsmError> {
         let path = &source.path;
-        let file = cache.files.get(source.number, || env.open(path))?;
-        let size = file.len()?;
+        let size = medium.len(&source, &cache.files)?;
         if source.size.is_some_and(|recorded| recorded != size) {
             let reason = format!("{size} bytes long instead of {}", source.size.unwrap_or(0));
             return Err(LsmError::corruption(path, size, reason));
@@ -96,7 +103,7 @@ impl Table {
             .checked_sub(FOOTER_BYTES as u64)
             .ok_or_else(|| LsmError::corruption(path, 0, "too short for a table"))?;
         let mut footer = [0; FOOTER_BYTES];
-        file.read_exact_at(&mut footer, footer_offset)?;
+        medium.read(&source, &cache.files, &mut footer, footer_offset)?;
         let (footer, tag) = Footer::decode(&footer).map_err(|error| match error {
             FooterError::Malformed(Malformed(reason)) => {
                 LsmError::corruption(path, footer_offset, reason)
@@ -112,7 +119,7 @@ impl Table {
             return Err(LsmError::corruption(path, footer_offset, reason));
         }
         let mut table = Table {
-            env: env.clone(),
+            medium,
             size,
             tag,
             salt: footer.salt,
@@ -372,16 +379,11 @@ impl Table {
         self.read_bytes(handle.offset, len).map(Bytes::from)
     }
 
-    /// The file, which may have been closed since it was read last.
-    fn file(&self) -> io::Result<FileHandle> {
-        let files = &self.cache.files;
-        files.get(self.source.number, || self.env.open(&self.source.path))
-    }
-
     /// Bytes of the file, inside it.
     pub(super) fn read_bytes(&self, offset: u64, len: usize) -> Result<Vec<u8>, LsmError> {
         let mut bytes = vec![0; len];
-        self.file()?.read_exact_at(&mut bytes, offset)?;
+        self.medium
+            .read(&self.source, &self.cache.files, &mut bytes, offset)?;
         Ok(bytes)
     }
 

@@ -57,7 +57,8 @@ pub(crate) struct TableSummary {
 /// up removes the file.
 #[derive(Debug)]
 pub(crate) struct TableWriter {
-    file: FileHandle,
+    /// `None`: the whole table stays in the buffer.
+    file: Option<FileHandle>,
     settings: TableSettings,
     salt: u64,
     compressor: Compressor,
@@ -82,9 +83,16 @@ impl TableWriter {
         external: bool,
     ) -> Result<TableWriter, LsmError> {
         Ok(TableWriter {
-            file: env.create(path)?,
+            file: Some(env.create(path)?),
+            ..TableWriter::in_memory(settings, env.random_u64(), external)
+        })
+    }
+
+    pub(crate) fn in_memory(settings: TableSettings, salt: u64, external: bool) -> TableWriter {
+        TableWriter {
+            file: None,
             settings,
-            salt: env.random_u64(),
+            salt,
             compressor: Compressor::default(),
             buffer: Vec::new(),
             buffer_offset: 0,
@@ -102,7 +110,7 @@ impl TableWriter {
                 },
                 ..Properties::default()
             },
-        })
+        }
     }
 
     /// Bytes of the file so far, those of the open block included.
@@ -151,6 +159,26 @@ impl TableWriter {
 
     /// Completes and syncs the file. `tombstones` may reach beyond the keys.
     pub(crate) fn finish(mut self, tombstones: &Fragments) -> Result<TableSummary, LsmError> {
+        let tag = self.complete(tombstones)?;
+        self.write_buffer()?;
+        if let Some(file) = &self.file {
+            file.sync_data().map_err(LsmError::from_sync)?;
+        }
+        Ok(TableSummary {
+            size: self.offset(),
+            tag,
+            properties: self.properties,
+        })
+    }
+
+    /// Completes a table in memory.
+    pub(crate) fn into_bytes(mut self) -> Result<Bytes, LsmError> {
+        self.complete(&Fragments::default())?;
+        Ok(self.buffer.into())
+    }
+
+    /// Appends all that follows the data, and returns the checksum of the footer.
+    fn complete(&mut self, tombstones: &Fragments) -> Result<u32, LsmError> {
         self.end_block()?;
         self.end_partition()?;
         self.set_bounds(tombstones);
@@ -176,13 +204,7 @@ impl TableWriter {
         .encode();
         let (_, tag) = Footer::decode(&footer).expect("what was just encoded decodes");
         self.buffer.extend_from_slice(&footer);
-        self.write_buffer()?;
-        self.file.sync_data().map_err(LsmError::from_sync)?;
-        Ok(TableSummary {
-            size: self.offset(),
-            tag,
-            properties: self.properties,
-        })
+        Ok(tag)
     }
 
     fn set_bounds(&mut self, tombstones: &Fragments) {
@@ -262,7 +284,10 @@ impl TableWriter {
     }
 
     fn write_buffer(&mut self) -> Result<(), LsmError> {
-        self.file.write_at(&self.buffer, self.buffer_offset)?;
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
+        file.write_at(&self.buffer, self.buffer_offset)?;
         self.buffer_offset += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())

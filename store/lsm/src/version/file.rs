@@ -74,6 +74,16 @@ impl FileMeta {
         }
     }
 
+    /// The record of a table from outside, whose entries all get one sequence.
+    pub(crate) fn ingested(self, sequence: u64) -> FileMeta {
+        FileMeta {
+            sequence: Some(sequence),
+            smallest_sequence: sequence,
+            largest_sequence: sequence,
+            ..self
+        }
+    }
+
     /// Whether it is better merged with its neighbours than kept as a file.
     pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
         self.raw_bytes < options.table_bytes_max / SMALL_PARTS

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use tinykv_env::{Prng, SimEnv};
+use tinykv_lsm::TableImage;
 
 use crate::support::{Change, Driver, Map, Step, check_all, tiny, value};
 
@@ -57,4 +58,42 @@ fn a_compaction_spares_the_tables_between_its_keys() {
     all.remove(&b"k0500"[..]);
     assert_eq!(before.difference(&tables(&driver)).count(), 1);
     check_all(&driver.lsm.snapshot(), &all, "afterwards");
+}
+
+#[test]
+fn ingested_tables_reach_the_last_level_as_they_are() {
+    let (mut driver, mut all, mut sizes) = (open(), Map::new(), Vec::new());
+    for prefix in ["m", "c", "x", "n"] {
+        let pairs = pairs(prefix, 200);
+        let image = TableImage::build(&tiny(), 0, &pairs).expect("a table");
+        assert_eq!(Map::from_iter(image.pairs().expect("whole")), pairs);
+        sizes.push(image.bytes().len() as u64);
+        all.extend(pairs.clone());
+        write(&mut driver, [Change::Table(pairs)]);
+    }
+    assert_eq!(
+        Vec::from_iter(tables(&driver).into_iter().map(|it| it.1)),
+        sizes
+    );
+    assert_eq!(
+        driver.lsm.statistics().levels.last().map(|it| it.files),
+        Some(4)
+    );
+    check_all(&driver.lsm.snapshot(), &all, "afterwards");
+}
+
+#[test]
+fn a_damaged_image_is_refused() {
+    let image = TableImage::build(&tiny(), 0, pairs("k", 20)).expect("a table");
+    let pairs = image.pairs().expect("whole");
+    for at in 0..image.bytes().len() {
+        let mut bytes = image.bytes().to_vec();
+        bytes[at] ^= 1;
+        let read = TableImage::parse(bytes.into()).and_then(|it| it.pairs());
+        assert!(read.ok().is_none_or(|read| read == pairs), "byte {at}");
+        assert!(
+            TableImage::parse(image.bytes().slice(..at)).is_err(),
+            "{at} bytes"
+        );
+    }
 }

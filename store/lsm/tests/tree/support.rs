@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tinykv_env::{Env, Prng};
 use tinykv_lsm::{
     Cached, Compression, FilterKind, Ingest, Job, JobKind, Lsm, LsmError, LsmOptions, OriginId,
-    PrefixRule, Sequence, Snapshot, SstWriter, WriteBatch,
+    PrefixRule, Sequence, Snapshot, SstWriter, TableImage, WriteBatch,
 };
 
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
@@ -159,6 +159,7 @@ pub(crate) enum Change {
     Put(Bytes, Bytes),
     Delete(Bytes),
     DeleteRange(Bytes, Bytes),
+    Table(Map),
 }
 
 /// What half of the keys end in.
@@ -243,6 +244,19 @@ fn change(random: &mut Prng, keys: u64, number: usize) -> Change {
             None => Change::Delete(key(random, keys)),
         },
         1..=4 => Change::Delete(key(random, keys)),
+        5 => {
+            // Keys from anywhere, or a few that have no other between them.
+            let near = (!random.chance(3)).then(|| key(random, keys));
+            let pair = |at| {
+                (
+                    near.as_ref().map_or(key(random, keys), |near| {
+                        [near, &[0; 2][..at]].concat().into()
+                    }),
+                    value(random, number),
+                )
+            };
+            Change::Table((number % 2..3).map(pair).collect())
+        }
         _ => Change::Put(key(random, keys), value(random, number)),
     }
 }
@@ -264,6 +278,7 @@ impl Model {
                     self.map.remove(key);
                 }
                 Change::DeleteRange(start, end) => self.drop_range(start, end),
+                Change::Table(pairs) => self.map.extend(pairs.clone()),
             }
         }
     }
@@ -321,6 +336,11 @@ impl Driver {
                     match change {
                         Change::Put(key, value) => batch.put(key.clone(), value.clone()),
                         Change::Delete(key) => batch.delete(key.clone()),
+                        Change::Table(pairs) => batch.ingest(TableImage::build(
+                            self.lsm.options(),
+                            self.batches,
+                            pairs,
+                        )?),
                         Change::DeleteRange(start, end) => {
                             batch.delete_range(start.clone(), end.clone())
                         }

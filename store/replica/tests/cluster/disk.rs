@@ -237,6 +237,7 @@ impl Image {
                     self.data.remove(key);
                 }
                 Operation::DeleteRange { start, end } => self.drop_range(start, end),
+                Operation::Ingest(table) => self.data.extend(table.pairs().expect("whole")),
             }
         }
         for (OriginId(origin), change) in batch.applied_changes() {

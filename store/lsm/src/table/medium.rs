@@ -1,0 +1,43 @@
+//! Where the bytes of an open table are read from.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_env::Env;
+
+use super::{OpenFiles, TableSource};
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) enum Medium {
+    /// A file, which may be closed between two reads.
+    Disk(Arc<dyn Env>),
+    Memory(Bytes),
+}
+
+impl Medium {
+    pub(super) fn len(&self, source: &TableSource, files: &OpenFiles) -> io::Result<u64> {
+        match self {
+            Medium::Disk(env) => files.get(source.number, || env.open(&source.path))?.len(),
+            Medium::Memory(bytes) => Ok(bytes.len() as u64),
+        }
+    }
+
+    pub(super) fn read(
+        &self,
+        source: &TableSource,
+        files: &OpenFiles,
+        into: &mut [u8],
+        offset: u64,
+    ) -> io::Result<()> {
+        match self {
+            Medium::Disk(env) => files
+                .get(source.number, || env.open(&source.path))?
+                .read_exact_at(into, offset),
+            Medium::Memory(bytes) => {
+                io::Read::read_exact(&mut bytes.get(offset as usize..).unwrap_or_default(), into)
+            }
+        }
+    }
+}
