@@ -7,7 +7,7 @@ use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::pdpb::{GetMembersRequest, RequestHeader, UpdateGcSafePointRequest};
 use tinykv_tests::cluster::Cluster;
 
-use super::{crash, with_cluster};
+use super::{await_age, crash, with_cluster};
 
 #[test]
 fn transactions_by_hand() {
@@ -30,7 +30,7 @@ fn transactions_by_hand() {
         let locks = run(&["locks", "-o", "table"]);
         assert_eq!(locks.lines().count(), 3, "{locks}");
         assert!(locks.contains("open"), "{locks}");
-        tokio::time::sleep(2 * crash::LIFE).await;
+        await_age(&client, crash::LIFE).await?;
         assert_eq!(run(&["resolve", "--older-than", "1s"]), "2\n");
         assert_eq!(run(&["locks"]), "[]\n");
         Ok(())

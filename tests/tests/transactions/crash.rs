@@ -113,7 +113,7 @@ fn operators_see_locks_and_remove_those_of_the_dead() {
             0,
             "it may live"
         );
-        tokio::time::sleep(LIFE).await;
+        super::await_age(&client, LIFE).await?;
         assert_eq!(client.resolve_locks(Duration::ZERO).await?, 2);
         assert_eq!(client.locks(Duration::ZERO, 10).await?, []);
         Ok(())

@@ -71,3 +71,15 @@ async fn connect(
 fn key(number: u32) -> String {
     format!("k{number:03}")
 }
+
+/// Waits until placement's clock, by which locks expire, has gone on for so long.
+async fn await_age(client: &TransactionClient, age: Duration) -> Result<(), TransactionError> {
+    let (begun, mut look) = (
+        client.now().await?,
+        tokio::time::interval(Duration::from_millis(20)),
+    );
+    while client.now().await?.before(age).unix_ms() <= begun.unix_ms() {
+        look.tick().await;
+    }
+    Ok(())
+}

@@ -18,7 +18,6 @@ fn the_past_stays_as_it_was() {
         first.put("k050", "old");
         first.put("k150", "old");
         let at = first.commit().await?;
-        tokio::time::sleep(Duration::from_secs(2)).await;
         let second = client.transaction(async |second| {
             second.put("k050", "new");
             second.delete("k150");
@@ -29,11 +28,10 @@ fn the_past_stays_as_it_was() {
         let old = vec![pair("k050", "old"), pair("k150", "old")];
         let new = vec![pair("k050", "new"), pair("k170", "new")];
         let all = || Scan::prefix("k");
-        assert_eq!(
-            client.snapshot_at(at).await?.scan(all()).collect().await?,
-            old
-        );
-        let ago = client.snapshot_ago(Duration::from_secs(1)).await?;
+        let (time, earliest) = (Duration::from_secs(1), client.now().await?);
+        let drawn = client.snapshot_ago(time).await?.timestamp();
+        assert!((earliest.before(time)..=client.now().await?.before(time)).contains(&drawn));
+        let ago = client.snapshot_at(at).await?;
         assert_eq!(ago.scan(all()).collect().await?, old);
         assert_eq!(ago.get("k170").await?, None);
         let keys = ["k150", "k050", "k170"].map(Bytes::from).to_vec();
