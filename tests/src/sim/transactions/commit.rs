@@ -33,6 +33,9 @@ impl Teller {
             try_one_pc: true,
             ..self.prewrite(plan, &plan.writes)
         };
+        if self.net.chance(2) {
+            self.abandon(&plan.writes[0].key, request.clone()).await?;
+        }
         let commit = self
             .lock(&plan.writes[0].key, request.clone())
             .await?
@@ -48,6 +51,13 @@ impl Teller {
             true => self.replay(&plan.writes[0].key, request, commit).await,
             false => Ok(()),
         }
+    }
+
+    /// Gives a commit up while its command is on its way, and reads the key: the read has to wait for its fate.
+    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<(), GaveUp> {
+        let version = self.net.timestamp().await;
+        self.net.call_hastily(key, request).await;
+        self.read(key, version).await.map(drop)
     }
 
     /// Sends a one-phase commit again, as a client does that lost the answer: it gets the same timestamp.

@@ -208,7 +208,14 @@ impl Net {
                     let address = Ok(format!("store-{store}"));
                     call.on_store(&mut self.state().routes[view], store, address, now);
                 }
-                Step::Send(target) => match self.send(&target, request.clone()).await {
+                Step::Send(target) => match self
+                    .send(
+                        &target,
+                        request.clone(),
+                        self.chance(8).then(|| 1 + self.below(4)),
+                    )
+                    .await
+                {
                     Ok(response) => {
                         call.on_success(&mut self.state().routes[view]);
                         return Ok(response);
@@ -222,7 +229,23 @@ impl Net {
         }
     }
 
-    /// The same for a call of a store.
+    /// One attempt, of which the store has to answer within a millisecond. Nothing is sent without a known route.
+    pub(super) async fn call_hastily<R: Ask + Into<Asked>>(self: &Arc<Net>, key: &str, request: R) {
+        let now = self.now();
+        let mut call = Call::new(
+            Access::Read,
+            Point::At(key.to_owned().into()),
+            now,
+            DEADLINE,
+            0,
+        );
+        let step = call.next(&self.state().routes[0], now);
+        if let Step::Send(target) = step {
+            let _the_audit_finds_out = self.send(&target, request, Some(1)).await;
+        }
+    }
+
+    /// The same as `call` for a call of a store.
     pub(super) async fn call_as(
         self: &Arc<Net>,
         key: &str,
@@ -250,16 +273,21 @@ impl Net {
         answer.ok()
     }
 
-    async fn send<R>(self: &Arc<Net>, target: &Target, request: R) -> Result<R::Response, Failure>
+    /// With `limit_ms` the call may end while its command is on its way.
+    async fn send<R>(
+        self: &Arc<Net>,
+        target: &Target,
+        request: R,
+        limit_ms: Option<u64>,
+    ) -> Result<R::Response, Failure>
     where
         R: Ask + Into<Asked>,
     {
         let mark = self.mark();
         let asked: Asked = request.into();
         let mut context = wire::context(target, 0);
-        if self.chance(8) {
-            // The call ends while its command is on its way.
-            context.max_execution_duration_ms = 1 + self.below(4);
+        if let Some(limit_ms) = limit_ms {
+            context.max_execution_duration_ms = limit_ms;
         }
         let packet = asked.packet(mark, context);
         let to = StoreId(target.peer.store.0);
