@@ -20,6 +20,7 @@
 //!          23 drop bodies        count:u32 bytes*
 //!          24 destroy            bytes bytes
 //!          25 locking            (see `locking`)
+//!          26 ingest             count:u32 bytes*
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -63,6 +64,7 @@ const RAISE_SAFE_POINT: u8 = 22;
 const DROP_BODIES: u8 = 23;
 const DESTROY: u8 = 24;
 const LOCKING: u8 = 25;
+const INGEST: u8 = 26;
 
 /// Why bytes are no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -110,8 +112,7 @@ impl Command {
             }
             Operation::BatchDelete { keys } => {
                 out.put_u8(BATCH_DELETE);
-                put_len(out, keys.len());
-                keys.iter().for_each(|key| put_bytes(out, key));
+                put_list(out, keys);
             }
             Operation::DeleteRange { start, end } => {
                 out.put_u8(DELETE_RANGE);
@@ -152,8 +153,7 @@ impl Command {
             }
             Operation::Remove { keys } => {
                 out.put_u8(REMOVE);
-                put_len(out, keys.len());
-                keys.iter().for_each(|key| put_bytes(out, key));
+                put_list(out, keys);
             }
             Operation::Expire { key, ttl_ms } => {
                 out.put_u8(EXPIRE);
@@ -171,8 +171,11 @@ impl Command {
             Operation::Percolator(command) => percolator::put(out, command),
             Operation::DropBodies(keys) => {
                 out.put_u8(DROP_BODIES);
-                put_len(out, keys.len());
-                keys.iter().for_each(|key| put_bytes(out, key));
+                put_list(out, keys);
+            }
+            Operation::Ingest(tables) => {
+                out.put_u8(INGEST);
+                put_list(out, tables);
             }
             Operation::Destroy { start, end } => {
                 out.put_u8(DESTROY);
@@ -237,7 +240,9 @@ impl Command {
                 Operation::Percolator(command) => percolator::len(command),
                 Operation::Locking(command) => locking::len(command),
                 Operation::RaiseSafePoint(_) => 8,
-                Operation::DropBodies(keys) => 4 + keys.iter().map(bytes_len).sum::<usize>(),
+                Operation::DropBodies(list) | Operation::Ingest(list) => {
+                    4 + list.iter().map(bytes_len).sum::<usize>()
+                }
             }
     }
 
@@ -293,6 +298,7 @@ impl Command {
             LOCKING => Operation::Locking(locking::get(&mut input)?),
             RAISE_SAFE_POINT => Operation::RaiseSafePoint(Timestamp(input.u64()?)),
             DROP_BODIES => Operation::DropBodies(input.list(Input::bytes)?),
+            INGEST => Operation::Ingest(input.list(Input::bytes)?),
             DESTROY => Operation::Destroy {
                 start: input.bytes()?,
                 end: input.bytes()?,
@@ -321,6 +327,11 @@ fn put_len(out: &mut BytesMut, len: usize) {
 fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
     put_len(out, bytes.len());
     out.put_slice(bytes);
+}
+
+fn put_list(out: &mut BytesMut, list: &[Bytes]) {
+    put_len(out, list.len());
+    list.iter().for_each(|bytes| put_bytes(out, bytes));
 }
 
 fn put_write(out: &mut BytesMut, write: &Write) {

@@ -133,6 +133,10 @@ pub enum Operation {
     /// Removes long values that nobody needs by the region's safe point, with the records that say so, which
     /// stand at these keys.
     DropBodies(Vec<Bytes>),
+    /// Takes in finished tables of the engine, all or none; answered by [`Reply::Stored`]. None, if raw keys may be
+    /// locked, or a transactional key has a lock or a version. May be proposed from cluster version
+    /// [`Operation::INGEST_FROM`] on.
+    Ingest(Vec<Bytes>),
 }
 
 impl Operation {
@@ -140,6 +144,9 @@ impl Operation {
     pub const TRANSACTION_FROM: u32 = 3;
     /// The first cluster version whose stores all know [`Operation::Percolator`].
     pub const PERCOLATOR_FROM: u32 = 4;
+
+    /// The first cluster version whose stores all know [`Operation::Ingest`].
+    pub const INGEST_FROM: u32 = 5;
 
     /// As a command without a time, for another store.
     pub fn encode(self) -> Bytes {
@@ -171,6 +178,7 @@ impl Operation {
             | Operation::Locking(_)
             | Operation::RaiseSafePoint(_)
             | Operation::Destroy { .. }
+            | Operation::Ingest(_)
             | Operation::DropBodies(_) => Vec::new(),
         }
     }
@@ -267,7 +275,7 @@ pub enum Reply {
     Length(u64),
     /// What is stored forbids the increment or append.
     Conflict(Conflict),
-    /// The outcome of a conditional put: whether the condition held and the value was stored.
+    /// The outcome of a conditional put or an ingest: whether the condition held and the data was stored.
     Stored(bool),
     /// How many of the keys to be removed existed.
     Removed(u64),

@@ -303,6 +303,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         6 => locking().prop_map(Operation::Locking),
         1 => timestamp().prop_map(Operation::RaiseSafePoint),
         1 => vec(bytes(), 0..5).prop_map(Operation::DropBodies),
+        1 => vec(bytes(), 0..3).prop_map(Operation::Ingest),
         1 => (bytes(), bytes()).prop_map(|(start, end)| Operation::Destroy { start, end }),
         1 => Just(Operation::AdvanceTime),
         1 => write().prop_map(Operation::Put),

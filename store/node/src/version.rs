@@ -13,6 +13,7 @@
 //! | 2 | the next one | what placement keeps of each process start, and the version itself |
 //! | 3 | the next one | log entries of several steps: transactions on the keys of one region; prefixes that are never split |
 //! | 4 | the next one | log entries and records of transactions over all regions; locks on raw keys; users and grants |
+//! | 5 | the next one | log entries that carry tables; a new format of tables needs a new version from here on |
 //!
 //! # How the version is raised
 //!
@@ -32,7 +33,7 @@
 //! Fields of protobuf messages that older processes may skip need no version.
 
 /// The newest cluster version this program can work with.
-pub const CLUSTER_VERSION_MAX: u32 = 4;
+pub const CLUSTER_VERSION_MAX: u32 = 5;
 
 /// The version of clusters that say nothing of one.
 pub const CLUSTER_VERSION_MIN: u32 = 1;

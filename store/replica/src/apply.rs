@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tinykv_lsm::WriteBatch;
+use tinykv_lsm::{TableImage, WriteBatch};
 use tinykv_mutants::{Mutant, planted};
 
 use crate::machine::{
@@ -15,6 +15,8 @@ use crate::machine::{
 pub(crate) struct Overlay {
     points: BTreeMap<Bytes, Option<Bytes>>,
     deleted: Vec<KeyRange>,
+    /// Their keys are fetched from the shell, once it has written the batch.
+    tables: Vec<TableImage>,
 }
 
 impl Overlay {
@@ -53,6 +55,10 @@ impl Overlay {
                     }
                     self.deleted.push(range);
                 }
+                Write::Ingest(table) => {
+                    batch.ingest(table.clone());
+                    self.tables.push(table);
+                }
             }
         }
     }
@@ -60,6 +66,7 @@ impl Overlay {
     pub(crate) fn clear(&mut self) {
         self.points.clear();
         self.deleted.clear();
+        self.tables.clear();
     }
 }
 
@@ -75,6 +82,9 @@ impl ApplyContext<'_> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, NeedsKeys> {
         if let Some(value) = self.staged.get(key) {
             return Ok(value);
+        }
+        if self.overlay.tables.iter().any(|table| table.spans(key)) {
+            return Err(NeedsKeys(vec![Bytes::copy_from_slice(key)]));
         }
         if let Some(value) = self.overlay.get(key)
             && !planted(Mutant::DecidedOnOldState)
@@ -123,6 +133,11 @@ impl ApplyContext<'_> {
         if range.start < range.end {
             self.staged.writes.push(Write::DeleteRange(range));
         }
+    }
+
+    /// Sets all engine keys of a table. The command must read none of them afterwards.
+    pub fn ingest(&mut self, table: TableImage) {
+        self.staged.writes.push(Write::Ingest(table));
     }
 
     /// What the machine keeps in the region's state.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_lsm::TableImage;
 use tinykv_raft::{EntryId, GroupId};
 
 use crate::apply::Overlay;
@@ -150,6 +151,8 @@ pub enum Write {
     Delete(Bytes),
     /// All keys of a range are removed.
     DeleteRange(KeyRange),
+    /// All keys of a table get their values.
+    Ingest(TableImage),
 }
 
 /// Something a command did to a key, for watch, change feeds and the flight recorder.

@@ -118,6 +118,7 @@ pub fn frees_space(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_)
         | Operation::BatchPut(_)
+        | Operation::Ingest(_)
         | Operation::CompareAndSwap { .. }
         | Operation::Increment { .. }
         | Operation::Append { .. }

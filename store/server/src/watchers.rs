@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use parking_lot::RwLock;
 use prost::Message;
 use tinykv_access::{Family, Level};
-use tinykv_lsm::OriginId;
+use tinykv_lsm::{OriginId, TableImage};
 use tinykv_node::security::Session;
 use tinykv_proto::store::changes_server::Changes;
 use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
@@ -58,11 +58,13 @@ impl Watchers {
 impl Watcher {
     /// Returns whether the stream goes on.
     fn tell(&self, observed: &Observed) -> bool {
-        let changes: Vec<_> = observed
-            .writes
-            .iter()
-            .filter_map(|write| self.change(write))
-            .collect();
+        let mut changes = Vec::new();
+        for write in &observed.writes {
+            match write {
+                Write::Ingest(table) => changes.extend(self.ingested(table)),
+                write => changes.extend(self.change(write)),
+            }
+        }
         if changes.is_empty() {
             return !self.entries.is_closed();
         }
@@ -74,6 +76,18 @@ impl Watcher {
         let bytes = (entry.encoded_len() + entry.changes.len() * CHANGE_OVERHEAD).min(BYTES_MAX);
         let room = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32);
         room.is_ok_and(|room| self.entries.send((entry, room)).is_ok())
+    }
+
+    fn ingested(&self, table: &TableImage) -> impl Iterator<Item = KeyChange> {
+        let [first, last] = table.bounds();
+        let is_watched = *first < self.range.end && self.range.start <= *last;
+        let pairs = is_watched
+            .then(|| table.pairs().ok())
+            .flatten()
+            .unwrap_or_default();
+        pairs
+            .into_iter()
+            .filter_map(|(key, stored)| self.change(&Write::Put(key, stored)))
     }
 
     /// Copies, as a slice would keep its whole log entry in memory.
@@ -89,6 +103,7 @@ impl Watcher {
                 None,
             ),
             Write::Delete(key) => (key, None, None),
+            Write::Ingest(_) => unreachable!("it is taken apart"),
             Write::DeleteRange(range) => {
                 let (start, end) = (
                     (&range.start).max(&self.range.start),

@@ -112,6 +112,8 @@ const MUST_HIT_RARELY: &[&str] = &[
     "replaced_body_read",
     "body_dropped",
     "backup_restored",
+    "table_ingested",
+    "table_kept_out",
     "backup_kept_a_region",
     "backup_read_through_a_lock",
     "transaction_parked_its_group",

@@ -1,5 +1,6 @@
 //! The machine under the real driver, one peer, against a model.
 
+mod ingest;
 mod locking;
 mod model;
 mod percolator;
@@ -73,6 +74,7 @@ impl Engine {
             EngineOperation::DeleteRange { start, end } => {
                 self.data.retain(|key, _| key < start || key >= end);
             }
+            EngineOperation::Ingest(table) => self.data.extend(table.pairs().expect("whole")),
         }
     }
 }
@@ -126,7 +128,10 @@ impl Single {
 
     /// Passes on an event and everything that follows from it.
     fn run(&mut self, event: Event) {
-        let mut inbox = vec![event];
+        self.run_all(vec![event]);
+    }
+
+    fn run_all(&mut self, mut inbox: Vec<Event>) {
         while !inbox.is_empty() {
             let effects = self.shard.run_once(&mut inbox, self.now, &self.engine);
             inbox = self.carry_out(effects);
@@ -171,11 +176,17 @@ impl Single {
     }
 
     fn outcome(&mut self, command: &Command) -> Outcome<Reply> {
+        let (waiter, proposal) = self.proposal(command);
+        self.run(proposal);
+        self.answer(waiter)
+    }
+
+    fn proposal(&mut self, command: &Command) -> (WaiterId, Event) {
         let waiter = self.waiter();
         let envelope = Envelope::build(RegionEpoch::FIRST, command.encoded_len(), |out| {
             command.encode_into(out);
         });
-        self.run(Event::Propose(Proposal {
+        let proposal = Proposal {
             group: GROUP,
             peer: None,
             term: None,
@@ -183,8 +194,8 @@ impl Single {
             deadline: Duration::MAX,
             answer_by: Duration::MAX,
             waiter,
-        }));
-        self.answer(waiter)
+        };
+        (waiter, Event::Propose(proposal))
     }
 
     fn reply(&mut self, command: &Command) -> Reply {

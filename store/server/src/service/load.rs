@@ -80,6 +80,7 @@ pub(super) fn keys_written(operation: &Operation) -> u64 {
         | Operation::Delete { .. }
         | Operation::DeleteRange { .. }
         | Operation::Destroy { .. }
+        | Operation::Ingest(_)
         | Operation::CompareAndSwap { .. }
         | Operation::Increment { .. }
         | Operation::Append { .. }

@@ -13,6 +13,7 @@ use tinykv_transaction::{Command, Reader};
 
 use super::call::Destination;
 use super::read::First;
+use super::write::Chooser;
 use super::{Calls, Failed, load};
 use crate::checks::RegionError;
 use crate::command::{Operation, Reply};
@@ -196,11 +197,19 @@ impl Calls {
         if !prewrite.is_async && !prewrite.is_one_phase {
             return self.percolate(to, Command::Prewrite(prewrite)).await;
         }
-        let command = Command::Prewrite(prewrite.clone());
+        let command = Command::Prewrite(prewrite);
         self.check_command(to, &command).await?;
-        plan::within_limit(Operation::Percolator(command))?;
+        let operation = plan::within_limit(Operation::Percolator(command))?;
         let term = self.cover_earlier_leaders(to).await?;
-        let written = self.write_and_choose(&to.target, prewrite, to.deadline, term);
+        let written = self.write_commit(
+            &to.target,
+            operation,
+            to.deadline,
+            Chooser {
+                term,
+                entered: None,
+            },
+        );
         outcome(written.await)
     }
 

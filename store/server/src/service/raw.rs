@@ -301,6 +301,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::Percolator(_)
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
+        | Operation::Ingest(_)
         | Operation::Destroy { .. }
         | Operation::Put(_)
         | Operation::Delete { .. }

@@ -29,6 +29,14 @@ use crate::value::PlacementTime;
 /// When to come back while a store without space hands its leaderships over.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
 
+/// The leader that chooses the timestamp of a commit.
+pub(super) struct Chooser {
+    /// The command is proposed in this term or not at all.
+    pub(super) term: Term,
+    /// The commit, if the command has its timestamp already. A prewrite gets one when it is proposed.
+    pub(super) entered: Option<OpenCommit>,
+}
+
 impl Calls {
     /// Placement's time, for a command whose decisions need it. A request with a time to live is
     /// refused while it is not known.
@@ -50,20 +58,21 @@ impl Calls {
         outcome
     }
 
-    /// Locks the keys of a transaction, and commits it at a timestamp that is chosen here, as the leader of
-    /// this term.
-    pub(super) async fn write_and_choose(
+    /// The same for a commit whose timestamp is chosen here.
+    pub(super) async fn write_commit(
         &self,
         target: &Target,
-        prewrite: Prewrite,
+        operation: Operation,
         deadline: Duration,
-        term: Term,
+        chooser: Chooser,
     ) -> Result<Reply, Failed> {
         let command = Command {
             now: PlacementTime(0),
-            operation: Operation::Percolator(Percolator::Prewrite(prewrite)),
+            operation,
         };
-        let outcome = self.try_write(target, command, deadline, Some(term)).await;
+        let outcome = self
+            .try_write(target, command, deadline, Some(chooser))
+            .await;
         self.count(Kind::Write, &outcome);
         outcome
     }
@@ -73,7 +82,7 @@ impl Calls {
         target: &Target,
         mut command: Command,
         deadline: Duration,
-        term: Option<Term>,
+        chooser: Option<Chooser>,
     ) -> Result<Reply, Failed> {
         let operation = &command.operation;
         if self.is_paused(operation) {
@@ -95,12 +104,13 @@ impl Calls {
         let patience = deadline.saturating_sub(self.shared.platform.now());
         let sleep = |time| self.shared.platform.sleep(time);
         let permit = self.shared.admission.admit(len, patience, sleep).await?;
+        let term = chooser.as_ref().map(|it| it.term);
         // The last thing before it is proposed: what is chosen here is to be decided soon.
         let commit = match &mut command.operation {
             Operation::Percolator(Percolator::Prewrite(prewrite)) if term.is_some() => {
                 Some(choose(&self.shared.commits, target.region, prewrite))
             }
-            _ => None,
+            _ => chooser.and_then(|it| it.entered),
         };
         let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
         drop(command);

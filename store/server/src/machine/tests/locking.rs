@@ -10,7 +10,7 @@ use crate::command::{Command, Operation, Reply};
 use crate::value::{PlacementTime, StoredValue};
 
 impl Single {
-    fn operate(&mut self, operation: Operation) -> Reply {
+    pub(super) fn operate(&mut self, operation: Operation) -> Reply {
         let now = PlacementTime(0);
         self.reply(&Command { now, operation })
     }
@@ -29,7 +29,7 @@ impl Single {
 }
 
 /// The first transaction of a region: it sets `k` to 10. Its other key lies in the next region.
-fn life() -> [Locking; 5] {
+pub(super) fn life() -> [Locking; 5] {
     let (key, serial) = (Bytes::from("k"), Serial(1));
     let owner = Owner {
         primary: key.clone(),

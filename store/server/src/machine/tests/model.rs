@@ -169,6 +169,7 @@ impl Model {
             | Operation::Locking(_)
             | Operation::RaiseSafePoint(_)
             | Operation::DropBodies(_)
+            | Operation::Ingest(_)
             | Operation::Destroy { .. } => {
                 unreachable!("situations test them, not sequences")
             }

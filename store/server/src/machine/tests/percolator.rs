@@ -27,7 +27,7 @@ fn percolate(single: &mut Single, command: Percolator) -> Result<Answer, usize> 
     }
 }
 
-fn prewrite(start: u64, chosen: u64, keys: &[&'static str]) -> Percolator {
+pub(super) fn prewrite(start: u64, chosen: u64, keys: &[&'static str]) -> Percolator {
     let mutation = |name: &&'static str| Mutation {
         key: key(name),
         action: Action::Put(key("value")),

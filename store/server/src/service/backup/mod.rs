@@ -1,10 +1,15 @@
 //! A leader's part in backups, which `tinykv-backup` coordinates.
 //!
 //! `source` takes the snapshot of a region, or `moment` those of all. `export` writes its `pairs` into files.
-//! `restore` is the way back.
+//! `restore` is the way back: it reads `batches`, to `compare` them or to `ingest` them, and where a region refuses a
+//! table, to `overwrite` key by key.
 
+mod batches;
+mod compare;
 mod export;
+mod ingest;
 mod moment;
+mod overwrite;
 mod pairs;
 mod restore;
 mod source;

@@ -1,0 +1,74 @@
+//! Finished tables in a log entry. They are taken in only where no lock and no version is in their way.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::TableImage;
+use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
+
+use super::{advance, is_garbage, state};
+use crate::command::Reply;
+use crate::space;
+use crate::value::PlacementTime;
+
+/// Each table has to lie in one range of the region.
+pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusal> {
+    let ranges = space::ranges(region);
+    for bytes in tables {
+        let table = TableImage::parse(bytes.clone()).map_err(|_| Refusal::Malformed {
+            problem: "the bytes are no table",
+        })?;
+        let [first, last] = table.bounds();
+        if !ranges
+            .iter()
+            .any(|range| range.contains(first) && range.contains(last))
+        {
+            return Err(Refusal::KeyNotInRegion {
+                key: space::shown(last),
+                region: Arc::clone(region),
+            });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn carry_out(
+    tables: Vec<Bytes>,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let tables: Vec<_> = tables
+        .into_iter()
+        .map(|it| TableImage::parse(it).expect("it was checked"))
+        .collect();
+    for table in &tables {
+        let is_free = match Kind::of(table.bounds()[0]) {
+            Some(Kind::Raw) => !state(context).may_have_locks(),
+            Some(Kind::KeyspaceRaw | Kind::Body) => true,
+            Some(Kind::Newest) => are_new(table, context)?,
+            _ => false,
+        };
+        if !is_free {
+            return Ok(Reply::Stored(false));
+        }
+    }
+    advance(now, context);
+    tables.into_iter().for_each(|table| context.ingest(table));
+    Ok(Reply::Stored(true))
+}
+
+/// Whether no key of a table of versions has a lock, or a version that a reader may need.
+fn are_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, NeedsKeys> {
+    let Ok(pairs) = table.pairs() else {
+        return Ok(false);
+    };
+    let keys: Vec<Bytes> = pairs
+        .into_iter()
+        .flat_map(|(key, _)| [engine::lock(&key[1..]).into(), key])
+        .collect();
+    let safe_point = state(context).safe_point;
+    let mut records = keys.iter().zip(context.multi_get(&keys)?);
+    Ok(records
+        .all(|(key, record)| record.is_none_or(|it| is_garbage(key, &it, || Some(safe_point)))))
+}

@@ -1,0 +1,72 @@
+//! Tables in log entries.
+
+use tinykv_lsm::{LsmOptions, TableImage};
+
+use super::locking::life;
+use super::percolator::prewrite;
+use super::*;
+
+fn ingest(engine_keys: &[&str]) -> Operation {
+    let pairs = engine_keys
+        .iter()
+        .map(|key| (key, StoredValue::encode_plain(b"10")));
+    let table = TableImage::build(&LsmOptions::default(), 1, pairs).expect("a table");
+    Operation::Ingest(vec![table.bytes().clone()])
+}
+
+fn command(operation: Operation) -> Command {
+    Command {
+        now: PlacementTime(0),
+        operation,
+    }
+}
+
+#[test]
+fn a_command_of_the_same_run_reads_the_table() {
+    let (mut single, add) = (
+        Single::open(),
+        Operation::Increment {
+            key: "rk".into(),
+            delta: 1,
+        },
+    );
+    let proposals =
+        [add.clone(), ingest(&["rc", "rk"]), add].map(|it| single.proposal(&command(it)));
+    single.run_all(proposals.map(|it| it.1).into());
+    assert_eq!(
+        single.engine.data[&b"rk"[..]],
+        StoredValue::encode_plain(b"11")
+    );
+}
+
+#[test]
+fn locks_and_versions_keep_a_table_out() {
+    let [lock, ..] = life();
+    for (before, keys) in [
+        (Operation::Locking(lock), ["rc", "rk"]),
+        (Operation::Percolator(prewrite(10, 0, &["k"])), ["vc", "vk"]),
+        (
+            Operation::Percolator(prewrite(10, 20, &["k"])),
+            ["vc", "vk"],
+        ),
+    ] {
+        let mut single = Single::open();
+        single.operate(before);
+        let data = single.engine.data.clone();
+        assert_eq!(single.operate(ingest(&keys)), Reply::Stored(false));
+        assert_eq!(single.engine.data, data);
+        assert_eq!(single.operate(ingest(&["vc", "vm"])), Reply::Stored(true));
+    }
+}
+
+#[test]
+fn a_table_beyond_one_range_of_the_region_is_refused() {
+    for operation in [
+        ingest(&["rc", "rz"]),
+        ingest(&["rc", "vc"]),
+        Operation::Ingest(vec!["no table".into()]),
+    ] {
+        let outcome = Single::open().outcome(&command(operation));
+        assert!(matches!(outcome, Outcome::DefinitelyNot(_)), "{outcome:?}");
+    }
+}

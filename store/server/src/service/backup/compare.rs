@@ -1,0 +1,96 @@
+//! Compares the pairs of a backup with a region.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_backup::file;
+use tinykv_proto::backup::{Family, Pair, Tally};
+use tinykv_transaction::{Reader, Timestamp};
+
+use super::restore::{BATCH_TIME_MAX, count, is_expired};
+use crate::raw::read::{Unanswered, View};
+use crate::service::call::Destination;
+use crate::service::read::First;
+use crate::service::{Calls, Failed};
+use crate::space::Space;
+use crate::value::StoredValue;
+use crate::versions::Shown;
+
+/// An ordinary write restores expiry as a time to live, which begins when it is applied.
+const EXPIRY_SLACK_MS: u64 = BATCH_TIME_MAX.as_millis() as u64;
+
+impl Calls {
+    pub(super) async fn compare_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: Arc<[Pair]>,
+    ) -> Result<Tally, Failed> {
+        let space = to.space;
+        let compare = move |view: &View<'_>| {
+            let mut tally = count(&pairs, view.now);
+            for (pair, found) in pairs.iter().zip(look_up(view, family, space, &pairs)?) {
+                let value = match found.filter(|it| !it.expired_at(view.now)) {
+                    _ if is_expired(pair, view.now) => pair.value.clone(),
+                    None => continue,
+                    Some(found) => {
+                        let drift_ms = found
+                            .expires_at
+                            .unwrap_or_default()
+                            .0
+                            .abs_diff(pair.expires_at_ms);
+                        match found.payload == pair.value && drift_ms <= EXPIRY_SLACK_MS {
+                            true => tally.equal += 1,
+                            false => tally.different += 1,
+                        }
+                        found.payload
+                    }
+                };
+                tally.checksum = tally
+                    .checksum
+                    .wrapping_add(file::checksum(&pair.key, &value));
+            }
+            Ok(tally)
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            compare,
+            |_, _| {},
+        )
+        .await
+    }
+}
+
+/// The newest committed values of the keys.
+fn look_up(
+    view: &View<'_>,
+    family: Family,
+    space: Space,
+    pairs: &[Pair],
+) -> Result<Vec<Option<StoredValue>>, Unanswered> {
+    let engine_key = |pair: &Pair| match family {
+        Family::Transactional => tinykv_keys::engine::newest(&pair.key).into(),
+        _ => space.engine_key(&pair.key),
+    };
+    let records = view
+        .snapshot
+        .multi_get(&pairs.iter().map(engine_key).collect::<Vec<Bytes>>())?;
+    let reader = Reader {
+        version: Timestamp::MAX,
+        ..Reader::default()
+    };
+    let value = |(pair, record): (&Pair, Option<Bytes>)| match family {
+        Family::Transactional => Ok(match view.show(&reader, &pair.key, None, record)? {
+            Shown::Value(payload, _) => Some(StoredValue {
+                expires_at: None,
+                payload,
+            }),
+            Shown::Nothing | Shown::Locked(_) => None,
+        }),
+        _ => Ok(record.as_ref().map(StoredValue::decode).transpose()?),
+    };
+    pairs.iter().zip(records).map(value).collect()
+}

@@ -1,0 +1,150 @@
+//! Restores pairs as finished tables.
+//!
+//! The leader builds a table once, and a log entry carries it to the replicas, which write it to a file as it is. So
+//! it is ordered with all other writes, and splits, snapshots and replays need to know nothing about it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_keys::engine;
+use tinykv_lsm::TableImage;
+use tinykv_proto::backup::{Family, Pair};
+use tinykv_transaction::Timestamp;
+use tinykv_transaction::record::{Change, Newest, Value, Version};
+
+use super::restore::is_expired;
+use crate::command::{Operation, Reply};
+use crate::raw::plan;
+use crate::service::call::Destination;
+use crate::service::write::Chooser;
+use crate::service::{Calls, Failed};
+use crate::space::Space;
+use crate::value::{PlacementTime, StoredValue};
+
+/// Engine keys of one kind, ascending, with their values.
+type Records = Vec<(Bytes, Bytes)>;
+
+impl Calls {
+    /// Returns whether the region took the pairs.
+    pub(super) async fn ingest_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: Arc<[Pair]>,
+    ) -> Result<bool, Failed> {
+        if self.shared.told.cluster_version() < Operation::INGEST_FROM {
+            return Ok(false);
+        }
+        let reply = match family {
+            Family::Raw | Family::KeyspaceRaw => {
+                let expires = pairs.iter().any(|pair| pair.expires_at_ms > 0);
+                let (space, now) = (
+                    to.space,
+                    if expires {
+                        self.time()
+                    } else {
+                        PlacementTime(0)
+                    },
+                );
+                let tables = self.build(move || vec![values(&pairs, space, now)]).await?;
+                self.write(&to.target, tables, now, to.deadline).await?
+            }
+            Family::Transactional => {
+                let (term, start) = (self.cover_earlier_leaders(to).await?, self.draw(to).await?);
+                let keys = pairs.iter().map(|pair| pair.key.clone()).collect();
+                let commit = self
+                    .shared
+                    .commits
+                    .enter(to.target.region, keys, start.next());
+                let timestamp = commit.timestamp();
+                let tables = self
+                    .build(move || versions(&pairs, start, timestamp))
+                    .await?;
+                self.write_commit(
+                    &to.target,
+                    tables,
+                    to.deadline,
+                    Chooser {
+                        term,
+                        entered: Some(commit),
+                    },
+                )
+                .await?
+            }
+        };
+        let is_taken = reply == Reply::Stored(true);
+        crate::probe::hit(if is_taken {
+            "table_ingested"
+        } else {
+            "table_kept_out"
+        });
+        Ok(is_taken)
+    }
+
+    async fn build(
+        &self,
+        records: impl FnOnce() -> Vec<Records> + Send + 'static,
+    ) -> Result<Operation, Failed> {
+        let platform = &self.shared.platform;
+        let (options, salt) = (
+            platform.lsm().options().clone(),
+            platform.env().random_u64(),
+        );
+        self.on_pool(move || {
+            let mut tables = Vec::new();
+            for records in records().into_iter().filter(|it| !it.is_empty()) {
+                let table = TableImage::build(&options, salt ^ tables.len() as u64, records);
+                tables.push(
+                    table
+                        .map_err(|error| Failed::Broken(error.to_string()))?
+                        .bytes()
+                        .clone(),
+                );
+            }
+            Ok(plan::within_limit(Operation::Ingest(tables))?)
+        })
+        .await
+    }
+}
+
+fn values(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
+    let record = |pair: &Pair| {
+        let expires_at = (pair.expires_at_ms > 0).then_some(PlacementTime(pair.expires_at_ms));
+        (
+            space.engine_key(&pair.key),
+            StoredValue {
+                expires_at,
+                payload: pair.value.clone(),
+            }
+            .encode(),
+        )
+    };
+    pairs
+        .iter()
+        .filter(|pair| !is_expired(pair, now))
+        .map(record)
+        .collect()
+}
+
+/// The records that a one-phase commit of new keys writes.
+fn versions(pairs: &[Pair], start: Timestamp, commit: Timestamp) -> Vec<Records> {
+    let (mut bodies, mut versions) = (Records::new(), Records::new());
+    for pair in pairs {
+        let (value, body) = Value::split(&pair.value);
+        bodies.extend(body.map(|body| (engine::body(&pair.key, start.0).into(), body)));
+        let version = Some(Version {
+            commit,
+            start,
+            change: Change::Put(value),
+        });
+        versions.push((
+            engine::newest(&pair.key).into(),
+            Newest {
+                version,
+                ..Newest::default()
+            }
+            .encode(),
+        ));
+    }
+    vec![bodies, versions]
+}

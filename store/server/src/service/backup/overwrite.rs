@@ -1,0 +1,89 @@
+//! Restores pairs by ordinary writes, which wait for locks and keep replaced versions for their readers.
+
+use tinykv_proto::backup::Pair;
+use tinykv_proto::kvrpcpb::ResolveLockRequest;
+use tinykv_transaction::Timestamp;
+use tinykv_transaction::answer::{Answer, Refusal};
+use tinykv_transaction::command::{Action, Check, Mutation, Prewrite};
+
+use super::restore::is_expired;
+use super::source::LOCKED;
+use crate::command::{Operation, Write};
+use crate::platform::RegionCall;
+use crate::raw::plan;
+use crate::service::call::Destination;
+use crate::service::{Calls, Failed};
+use crate::value::StoredValue;
+
+impl Calls {
+    pub(super) async fn put_pairs(&self, to: &Destination, pairs: &[Pair]) -> Result<(), Failed> {
+        let now = self.time();
+        let writes = pairs
+            .iter()
+            .filter(|pair| !is_expired(pair, now))
+            .map(|pair| Write {
+                key: to.space.engine_key(&pair.key),
+                stored: StoredValue::encode_plain(&pair.value),
+                ttl_ms: pair.expires_at_ms.saturating_sub(now.0),
+            });
+        let batch = plan::within_limit(Operation::BatchPut(writes.collect()))?;
+        self.change(to, batch).await.map(drop)
+    }
+
+    pub(super) async fn commit_pairs(
+        &self,
+        to: &Destination,
+        pairs: &[Pair],
+    ) -> Result<(), Failed> {
+        let mutation = |pair: &Pair| Mutation {
+            key: pair.key.clone(),
+            action: Action::Put(pair.value.clone()),
+            check: Check::Conflicts,
+            assertion: None,
+        };
+        let prewrite = Prewrite {
+            start: self.draw(to).await?,
+            primary: pairs[0].key.clone(),
+            ttl_ms: 3_000,
+            size: pairs.len() as u64,
+            for_update: Timestamp::ZERO,
+            min_commit: Timestamp::ZERO,
+            max_commit: Timestamp::ZERO,
+            chosen: Timestamp::ZERO,
+            is_one_phase: true,
+            is_async: false,
+            secondaries: Vec::new(),
+            mutations: pairs.iter().map(mutation).collect(),
+        };
+        match self
+            .prewrite(to, prewrite)
+            .await?
+            .as_ref()
+            .map_err(|it| it.first())
+        {
+            Ok(Answer::Committed(_)) => return Ok(()),
+            Err(Some(Refusal::Locked { lock, .. })) => {
+                // The fate of a pessimistic lock is looked up when it is resolved.
+                let commit = match lock.for_update {
+                    Timestamp::ZERO => self.commit_of(to, lock, Timestamp::ZERO).await?,
+                    _ => None,
+                };
+                let request = ResolveLockRequest {
+                    start_version: lock.start.0,
+                    commit_version: commit.unwrap_or_default().0,
+                    ..ResolveLockRequest::default()
+                };
+                self.shared
+                    .platform
+                    .call_leader(
+                        pairs[0].key.clone(),
+                        RegionCall::ResolveLock(request),
+                        to.deadline,
+                    )
+                    .await;
+            }
+            _ => {}
+        }
+        Err(LOCKED.into())
+    }
+}
