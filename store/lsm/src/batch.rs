@@ -35,6 +35,15 @@ pub enum Operation {
 }
 
 impl Operation {
+    pub(crate) fn first_key(&self) -> &[u8] {
+        match self {
+            Operation::Put { key, .. }
+            | Operation::Delete { key }
+            | Operation::DeleteRange { start: key, .. } => key,
+            Operation::Ingest(table) => table.bounds()[0],
+        }
+    }
+
     /// Bytes of its keys and value.
     pub(crate) fn bytes(&self) -> u64 {
         let len = match self {

@@ -102,8 +102,23 @@ pub(crate) fn sequence(internal: &[u8]) -> u64 {
 }
 
 /// The order of internal keys.
+#[inline]
 pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let (user_a, trailer_a) = a.split_at(a.len().saturating_sub(TRAILER_BYTES));
     let (user_b, trailer_b) = b.split_at(b.len().saturating_sub(TRAILER_BYTES));
-    user_a.cmp(user_b).then_with(|| trailer_a.cmp(trailer_b))
+    compare_users(user_a, user_b).then_with(|| compare_users(trailer_a, trailer_b))
+}
+
+/// The order of byte strings. Most keys differ within a few words, for which a call of `memcmp` costs more.
+#[inline]
+pub(crate) fn compare_users(mut a: &[u8], mut b: &[u8]) -> Ordering {
+    while let (Some((word_a, rest_a)), Some((word_b, rest_b))) =
+        (a.split_first_chunk(), b.split_first_chunk())
+    {
+        if word_a != word_b {
+            return u64::from_be_bytes(*word_a).cmp(&u64::from_be_bytes(*word_b));
+        }
+        (a, b) = (rest_a, rest_b);
+    }
+    a.iter().cmp(b)
 }

@@ -17,7 +17,7 @@ use tinykv_sync::Mutex;
 use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
-use crate::skiplist::{self, Entry, SkipList};
+use crate::skiplist::{self, Entry, SEARCHES, SkipList};
 use crate::table::{Fetch, Getter, Lookup, Stretch};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
@@ -114,15 +114,31 @@ impl Memtable {
         let mut deletes = 0;
         let mut fragments: Option<Fragments> = None;
         let mut list = self.list.writer();
-        for (operation, sequence) in batch.operations().iter().zip(first..) {
+        let mut hints = Vec::new();
+        for (at, operation) in batch.operations().iter().enumerate() {
+            if at % SEARCHES == 0 {
+                let keys = batch.operations()[at..]
+                    .iter()
+                    .take(SEARCHES)
+                    .map(Operation::first_key);
+                // Ascending keys mostly follow each other in the list, and need no search.
+                hints = if keys.clone().is_sorted() {
+                    Vec::new()
+                } else {
+                    list.search(keys)
+                };
+            }
+            let sequence = first + at as u64;
+            let mut insert = |key: &[u8], kind, value: &Bytes| match hints.get(at % SEARCHES) {
+                Some(hint) => list.insert_at(hint, key::trailer(sequence, kind), value) as u64,
+                None => list.insert(key, key::trailer(sequence, kind), value) as u64,
+            };
             let sampled = bytes / SAMPLE_BYTES;
             bytes += match operation {
-                Operation::Put { key, value } => {
-                    list.insert(key, key::trailer(sequence, Kind::Put), value) as u64
-                }
+                Operation::Put { key, value } => insert(key, Kind::Put, value),
                 Operation::Delete { key } => {
                     deletes += 1;
-                    list.insert(key, key::trailer(sequence, Kind::Delete), &Bytes::new()) as u64
+                    insert(key, Kind::Delete, &Bytes::new())
                 }
                 Operation::DeleteRange { start, end } => {
                     let old = fragments.unwrap_or_else(|| Fragments::clone(&self.fragments.load()));

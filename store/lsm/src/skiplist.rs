@@ -6,6 +6,7 @@
 //! what is older was whole, in both directions, before their snapshot was taken.
 
 mod entries;
+mod hints;
 mod index;
 
 use std::cmp::Ordering;
@@ -20,6 +21,8 @@ use tinykv_sync::{Mutex, MutexGuard};
 use crate::key::{self, TRAILER_BYTES};
 use entries::{Entries, Place};
 use index::Index;
+
+pub(crate) use hints::SEARCHES;
 
 /// Levels at most. An entry is on the next one with a chance of one in four, so these are enough for
 /// sixteen million.
@@ -39,7 +42,7 @@ pub(crate) struct SkipList {
 struct Writer {
     entries: Entries,
     random: u64,
-    /// On each level the last entry up to the one that was added last without the help of the index.
+    /// On each level the last entry up to the one that was added last by a search of its own, or the head.
     before: [Place; HEIGHT_MAX],
 }
 
@@ -162,6 +165,13 @@ impl ListWriter<'_> {
             let before = &mut writer.before;
             list.find(new.key(), |level, place| before[level] = place);
         }
+        self.link(new, height);
+        bytes
+    }
+
+    /// Puts an entry behind those of `before`.
+    fn link(&mut self, new: Place, height: usize) {
+        let (list, writer) = (self.list, &mut *self.writer);
         let (previous, next) = (writer.before[0], writer.before[0].next(0));
         if previous != list.head {
             new.set_previous(previous);
@@ -174,8 +184,7 @@ impl ListWriter<'_> {
         if let Some(next) = next {
             next.set_previous(new);
         }
-        list.index.add(user, new);
-        bytes
+        list.index.add(key::user(new.key()), new);
     }
 }
 

@@ -1,0 +1,77 @@
+//! Searches for the places of several keys at once.
+//!
+//! A search mostly waits for memory. Several that take their steps in turn wait at the same time.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::entries::Place;
+use super::{HEIGHT_MAX, ListWriter};
+use crate::key::{self, TRAILER_BYTES};
+
+/// Searches at once: about as many loads as a processor keeps under way.
+pub(crate) const SEARCHES: usize = 16;
+
+/// A user key, and on each level an entry before all its versions. Later insertions leave that true.
+pub(crate) struct Hint<'a> {
+    user: &'a [u8],
+    before: [Place; HEIGHT_MAX],
+    /// Where the search stands, and how many levels it has left.
+    place: Place,
+    levels: usize,
+}
+
+impl ListWriter<'_> {
+    /// A hint for each key.
+    pub(crate) fn search<'a>(&self, users: impl Iterator<Item = &'a [u8]>) -> Vec<Hint<'a>> {
+        let (place, levels) = (self.list.head, self.list.height.load(Ordering::Relaxed));
+        let mut hints: Vec<_> = users
+            .map(|user| Hint {
+                user,
+                before: [place; HEIGHT_MAX],
+                place,
+                levels,
+            })
+            .collect();
+        while hints.iter().any(|hint| hint.levels > 0) {
+            for hint in hints.iter_mut().filter(|hint| hint.levels > 0) {
+                let level = hint.levels - 1;
+                match hint.place.next(level) {
+                    Some(next) if key::compare_users(key::user(next.key()), hint.user).is_lt() => {
+                        hint.place = next
+                    }
+                    _ => (hint.before[level], hint.levels) = (hint.place, level),
+                }
+                hint.place.prefetch_next(hint.levels.saturating_sub(1));
+            }
+        }
+        hints
+    }
+
+    /// As [`ListWriter::insert`], for the key of a hint that this list gave.
+    pub(crate) fn insert_at(
+        &mut self,
+        hint: &Hint<'_>,
+        trailer: [u8; TRAILER_BYTES],
+        value: &Bytes,
+    ) -> usize {
+        let height = self.writer.choose_height();
+        let (new, bytes) = self
+            .writer
+            .entries
+            .add(height, [hint.user, &trailer], value);
+        for (level, before) in self.writer.before[..height].iter_mut().enumerate() {
+            *before = hint.before[level];
+            while let Some(next) = before.next(level)
+                && key::compare(next.key(), new.key()).is_lt()
+            {
+                *before = next;
+            }
+        }
+        self.link(new, height);
+        // The higher levels were not brought up to this entry.
+        self.writer.before = [self.list.head; HEIGHT_MAX];
+        bytes
+    }
+}
