@@ -85,7 +85,10 @@ pub(crate) fn measure(state: &SuperVersion, options: &LsmOptions) -> Pressure {
         ),
         (
             ramp(
-                debt_bytes(&state.version, options) as f64,
+                *state
+                    .version
+                    .debt_bytes
+                    .get_or_init(|| debt_bytes(&state.version, options)) as f64,
                 options.debt_slowdown_bytes as f64,
                 options.debt_stop_bytes as f64,
             ),

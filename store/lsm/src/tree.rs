@@ -267,7 +267,7 @@ impl Lsm {
 
     /// How hard admission should brake.
     pub fn pressure(&self) -> Pressure {
-        pressure::measure(&self.inner.state(), &self.inner.options)
+        pressure::measure(&self.inner.state.load(), &self.inner.options)
     }
 
     /// Drops ranges and takes in finished tables in one durable step; everything that was written

@@ -17,7 +17,7 @@ pub(crate) use manifest::{
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::codec::Malformed;
 use crate::range::KeyRange;
@@ -26,6 +26,8 @@ use crate::range::KeyRange;
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
     levels: Vec<Vec<Arc<TableFile>>>,
+    /// Bytes that wait for compaction, once they were asked for: each write asks.
+    pub(crate) debt_bytes: OnceLock<u64>,
 }
 
 impl Version {
@@ -114,7 +116,10 @@ impl Version {
                 return Err(Malformed("tables of a sorted level overlap"));
             }
         }
-        Ok(Version { levels })
+        Ok(Version {
+            levels,
+            debt_bytes: OnceLock::new(),
+        })
     }
 }
 
