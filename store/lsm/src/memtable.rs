@@ -296,16 +296,16 @@ impl Memtable {
         }
     }
 
-    /// The newest version at or before the sequence of `seek`, which is the user key's seek key.
-    pub(crate) fn get(&self, seek: &[u8]) -> Result<Option<Found>, LsmError> {
-        let (user, listed) = (key::user(seek), self.get_listed(seek));
+    /// The newest version of a key up to a sequence.
+    pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Result<Option<Found>, LsmError> {
+        let listed = self.get_listed(user, sequence);
         for attached in self.tables().iter().rev() {
             if attached.image.spans(user)
                 && listed
                     .as_ref()
                     .is_none_or(|it| it.sequence < attached.sequence)
-                && let Lookup::Found(found) =
-                    Getter::new(Arc::clone(&attached.table), Fetch::Read).get(user, seek)?
+                && let Lookup::Found(found) = Getter::new(Arc::clone(&attached.table), Fetch::Read)
+                    .get(user, &key::encode_seek(user, sequence))?
             {
                 return Ok(Some(found));
             }
@@ -313,8 +313,8 @@ impl Memtable {
         Ok(listed)
     }
 
-    fn get_listed(&self, seek: &[u8]) -> Option<Found> {
-        let entry = self.list.get(seek)?;
+    fn get_listed(&self, user: &[u8], sequence: u64) -> Option<Found> {
+        let entry = self.list.get(user, sequence)?;
         let (sequence, kind) = key::split_trailer(entry.key())?;
         let value = (kind == Kind::Put as u8).then(|| entry.value());
         Some(Found { sequence, value })

@@ -87,14 +87,13 @@ impl SkipList {
         Some(Entry::new(next))
     }
 
-    /// The same if that entry is of the same user key. The versions of a key have to be added oldest first.
-    pub(crate) fn get(&self, internal: &[u8]) -> Option<Entry<'_>> {
-        let user = key::user(internal);
+    /// The newest entry of a user key up to a sequence. The versions of a key have to be added oldest first.
+    pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Option<Entry<'_>> {
         let latest = self.index.candidate(user)?;
-        if key::user(latest.key()) == user && key::compare(latest.key(), internal).is_ge() {
+        if key::user(latest.key()) == user && key::sequence(latest.key()) <= sequence {
             return Some(Entry::new(latest));
         }
-        self.seek(internal)
+        self.seek(&key::encode_seek(user, sequence))
             .filter(|entry| key::user(entry.key()) == user)
     }
 

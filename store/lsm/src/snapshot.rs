@@ -244,7 +244,7 @@ impl Snapshot {
     fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Result<Option<Cached>, LsmError> {
         for memtable in self.state.memtables() {
             asked.cover = asked.cover.max(memtable.cover(asked.user, self.sequence));
-            if let Some(found) = memtable.get(&asked.seek)? {
+            if let Some(found) = memtable.get(asked.user, self.sequence)? {
                 return Ok(Some(decide(found.sequence, found.value, asked.cover)));
             }
             if asked.cover > 0 {
@@ -287,8 +287,9 @@ impl Snapshot {
 /// A key and what is known about it so far.
 struct Asked<'a> {
     user: &'a [u8],
-    /// The internal key to seek.
-    seek: Vec<u8>,
+    sequence: u64,
+    /// The internal key to seek; made for the first table that is asked.
+    seek: Option<Vec<u8>>,
     /// The newest range delete that covers the key, among the sources looked at.
     cover: u64,
     answer: Option<Cached>,
@@ -298,7 +299,8 @@ impl<'a> Asked<'a> {
     fn new(user: &'a [u8], sequence: u64) -> Asked<'a> {
         Asked {
             user,
-            seek: key::encode_seek(user, sequence),
+            sequence,
+            seek: None,
             cover: 0,
             answer: None,
         }
@@ -324,10 +326,13 @@ impl<'a> Asked<'a> {
         };
         if file.meta().range_tombstones > 0 {
             let tombstones = getter.table().tombstones();
-            let cover = tombstones.cover(self.user, key::sequence(&self.seek));
+            let cover = tombstones.cover(self.user, self.sequence);
             self.cover = self.cover.max(cover);
         }
-        self.answer = match getter.get(self.user, &self.seek)? {
+        let seek = self
+            .seek
+            .get_or_insert_with(|| key::encode_seek(self.user, self.sequence));
+        self.answer = match getter.get(self.user, seek)? {
             Lookup::Found(found) => Some(decide(found.sequence, found.value, self.cover)),
             Lookup::Missing => None,
             Lookup::NeedsRead => Some(Cached::NeedsRead),
