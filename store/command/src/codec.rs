@@ -37,7 +37,7 @@ mod locking;
 mod percolator;
 mod transaction;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use tinykv_transaction::Timestamp;
 
@@ -392,7 +392,7 @@ impl Input {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
         let array = *self.0.first_chunk::<N>().ok_or(CommandError::CutShort)?;
-        self.take(N)?;
+        self.0.advance(N);
         Ok(array)
     }
 
