@@ -1,72 +1,65 @@
 //! What apply reads and writes: the batch of the run laid over the shell's view.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tinykv_lsm::{TableImage, WriteBatch};
+use tinykv_lsm::{Operation, TableImage, WriteBatch};
 use tinykv_mutants::{Mutant, planted};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, Staged, Write,
 };
 
-/// What one group wrote in this run, readable by key.
+/// The places in the run's batch of what one group wrote.
 #[derive(Default)]
 pub(crate) struct Overlay {
-    points: BTreeMap<Bytes, Option<Bytes>>,
-    deleted: Vec<KeyRange>,
-    /// Their keys are fetched from the shell, once it has written the batch.
-    tables: Vec<TableImage>,
+    /// Puts and deletes, by the hashes of their keys.
+    points: BTreeSet<(u64, usize)>,
+    /// Range deletes and tables.
+    ranges: Vec<usize>,
 }
 
 impl Overlay {
-    /// What the run knows about a key: `None` if nothing, `Some(None)` if it was removed.
-    fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        if let Some(value) = self.points.get(key) {
-            return Some(value.clone());
-        }
-        self.deleted
-            .iter()
-            .any(|range| range.contains(key))
-            .then_some(None)
+    /// The group's last operation on a key.
+    fn get<'a>(&self, key: &[u8], batch: &'a WriteBatch) -> Option<&'a Operation> {
+        let (hash, operations) = (xxh3_64(key), batch.operations());
+        let concerns = |at: &usize| match &operations[*at] {
+            Operation::Put { key: written, .. } | Operation::Delete { key: written } => {
+                written == key
+            }
+            Operation::DeleteRange { start, end } => (&start[..]..&end[..]).contains(&key),
+            Operation::Ingest(table) => table.spans(key),
+        };
+        let point = self
+            .points
+            .range((hash, 0)..(hash, usize::MAX))
+            .map(|it| it.1)
+            .rfind(concerns);
+        operations.get(point.max(self.ranges.iter().copied().rfind(concerns))?)
     }
 
-    /// Moves the writes of one command into the overlay and the batch.
+    /// Moves the writes of one command into the batch.
     pub(crate) fn commit(&mut self, writes: Vec<Write>, batch: &mut WriteBatch) {
         for write in writes {
-            match write {
-                Write::Put(key, value) => {
-                    batch.put(key.clone(), value.clone());
-                    self.points.insert(key, Some(value));
+            match &write {
+                Write::Put(key, _) | Write::Delete(key) => {
+                    self.points.insert((xxh3_64(key), batch.len()));
                 }
-                Write::Delete(key) => {
-                    batch.delete(key.clone());
-                    self.points.insert(key, None);
-                }
-                Write::DeleteRange(range) => {
-                    batch.delete_range(range.start.clone(), range.end.clone());
-                    let covered: Vec<Bytes> = self
-                        .points
-                        .range(range.start.clone()..range.end.clone())
-                        .map(|(key, _)| key.clone())
-                        .collect();
-                    for key in covered {
-                        self.points.remove(&key);
-                    }
-                    self.deleted.push(range);
-                }
-                Write::Ingest(table) => {
-                    batch.ingest(table.clone());
-                    self.tables.push(table);
-                }
+                Write::DeleteRange(_) | Write::Ingest(_) => self.ranges.push(batch.len()),
             }
+            match write {
+                Write::Put(key, value) => batch.put(key, value),
+                Write::Delete(key) => batch.delete(key),
+                Write::DeleteRange(range) => batch.delete_range(range.start, range.end),
+                Write::Ingest(table) => batch.ingest(table),
+            };
         }
     }
 
     pub(crate) fn clear(&mut self) {
         self.points.clear();
-        self.deleted.clear();
-        self.tables.clear();
+        self.ranges.clear();
     }
 }
 
@@ -83,13 +76,16 @@ impl ApplyContext<'_> {
         if let Some(value) = self.staged.get(key) {
             return Ok(value);
         }
-        if self.overlay.tables.iter().any(|table| table.spans(key)) {
-            return Err(NeedsKeys(vec![Bytes::copy_from_slice(key)]));
-        }
-        if let Some(value) = self.overlay.get(key)
-            && !planted(Mutant::DecidedOnOldState)
+        match self
+            .overlay
+            .get(key, self.batch)
+            .filter(|_| !planted(Mutant::DecidedOnOldState))
         {
-            return Ok(value);
+            Some(Operation::Put { value, .. }) => return Ok(Some(value.clone())),
+            Some(Operation::Delete { .. } | Operation::DeleteRange { .. }) => return Ok(None),
+            // The shell reads it once it has written the batch.
+            Some(Operation::Ingest(_)) => return Err(NeedsKeys(vec![Bytes::copy_from_slice(key)])),
+            None => {}
         }
         if let Some(value) = self.fetched.get(key) {
             return Ok(value.clone());

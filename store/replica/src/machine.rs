@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_lsm::TableImage;
+use tinykv_lsm::{TableImage, WriteBatch};
 use tinykv_raft::{EntryId, GroupId};
 
 use crate::apply::Overlay;
@@ -39,7 +39,7 @@ pub trait StateMachine: Sized + Send + 'static {
     fn check(region: &Arc<Region>, command: &Self::Command) -> Result<(), Refusal>;
 
     /// Engine keys whose values [`StateMachine::apply`] will need to decide. The shell reads them
-    /// into the cache while the entry replicates; purely a hint.
+    /// into the cache while the entry replicates, if the group had to wait for the disk lately; purely a hint.
     fn wanted(_command: &Self::Command) -> Vec<Bytes> {
         Vec::new()
     }
@@ -129,6 +129,7 @@ pub struct ReadError(pub String);
 pub struct ApplyContext<'a> {
     pub(crate) reader: &'a dyn Reader,
     pub(crate) overlay: &'a Overlay,
+    pub(crate) batch: &'a WriteBatch,
     pub(crate) fetched: &'a std::collections::BTreeMap<Bytes, Option<Bytes>>,
     pub(crate) state: &'a RegionState,
     pub(crate) staged: Staged,

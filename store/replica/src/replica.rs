@@ -72,6 +72,8 @@ pub struct Replica<S: StateMachine> {
     committed: VecDeque<Entry>,
     committed_bytes: usize,
     parked: Option<Parked>,
+    /// Proposals whose keys are still read ahead. That wakes a thread, in vain while the keys are in memory.
+    prefetches_left: u32,
     /// A check was applied in this run: nothing after it may be.
     is_being_checked: bool,
     overlay: Overlay,

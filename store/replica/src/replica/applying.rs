@@ -16,6 +16,9 @@ use crate::outcome::{Answer, Outcome, Refusal};
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
 
+/// Proposals whose keys are read ahead after one had to wait for the disk.
+const PREFETCHES_AFTER_A_MISS: u32 = 1024;
+
 /// What became of one entry.
 pub(super) enum Progress<R> {
     /// Applied (which may mean: refused, by every replica alike).
@@ -222,6 +225,7 @@ impl<S: StateMachine> Replica<S> {
         let mut context = ApplyContext {
             reader: run.reader,
             overlay: &self.overlay,
+            batch: &run.effects.apply,
             fetched: self
                 .parked
                 .as_ref()
@@ -286,6 +290,7 @@ impl<S: StateMachine> Replica<S> {
             "group {}: entry {entry} asks again for what it was given",
             self.group
         );
+        self.prefetches_left = PREFETCHES_AFTER_A_MISS;
         self.parked = Some(Parked {
             entry,
             is_waiting: true,

@@ -218,6 +218,7 @@ impl<S: StateMachine> Replica<S> {
             committed: VecDeque::new(),
             committed_bytes: 0,
             parked: None,
+            prefetches_left: 0,
             is_being_checked: false,
             overlay: Overlay::default(),
             requests: Requests::default(),

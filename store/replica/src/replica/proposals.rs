@@ -16,7 +16,11 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_propose(&mut self, proposal: Proposal, run: &mut Run<'_, S::Reply>) {
         self.on_use(run);
         let wanted = match self.admit_proposal(&proposal, run) {
-            Ok(command) => S::wanted(&command),
+            Ok(_) if self.prefetches_left == 0 => Vec::new(),
+            Ok(command) => {
+                self.prefetches_left -= 1;
+                S::wanted(&command)
+            }
             Err(refusal) => return run.refuse(Some(proposal.waiter), refusal),
         };
         let proposed = Proposed {
