@@ -46,7 +46,8 @@ struct State {
 #[derive(Debug)]
 struct Open {
     timestamp: Timestamp,
-    decided: watch::Receiver<()>,
+    /// Made by the first reader that waits. Its end wakes them all.
+    decided: Option<watch::Sender<()>>,
 }
 
 /// What a reader looks at.
@@ -66,8 +67,6 @@ pub struct OpenCommit {
     keys: Vec<Bytes>,
     number: u64,
     timestamp: Timestamp,
-    /// Its end wakes the readers that wait.
-    _decided: watch::Sender<()>,
 }
 
 /// The fate of a commit that a reader has to wait for.
@@ -99,9 +98,9 @@ impl OpenCommits {
             return fates;
         }
         let mut look = |first, last| {
-            let open = state.open.range((first, last)).map(|(_, open)| open);
+            let open = state.open.range_mut((first, last)).map(|(_, open)| open);
             let seen = open.filter(|open| open.timestamp <= version);
-            fates.extend(seen.map(|open| Fate(open.decided.clone())));
+            fates.extend(seen.map(|open| Fate(open.decided.get_or_insert_default().subscribe())));
         };
         match wanted {
             Wanted::Keys(keys) => {
@@ -131,7 +130,6 @@ impl OpenCommits {
         keys: Vec<Bytes>,
         earliest: Timestamp,
     ) -> OpenCommit {
-        let (sender, decided) = watch::channel(());
         let mut state = self.0.lock();
         let timestamp = match planted(Mutant::CommitOneTooLate) {
             false => state.latest.next().max(earliest),
@@ -142,7 +140,7 @@ impl OpenCommits {
         for key in &keys {
             let open = Open {
                 timestamp,
-                decided: decided.clone(),
+                decided: None,
             };
             state.open.insert((region, key.clone(), number), open);
         }
@@ -153,7 +151,6 @@ impl OpenCommits {
             keys,
             number,
             timestamp,
-            _decided: sender,
         }
     }
 }
