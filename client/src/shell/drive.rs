@@ -120,7 +120,8 @@ impl Driver {
         );
         let mut last = LastAttempt::default();
         let call = self.new_call(access, point, deadline);
-        let called = self.attempt(call, id, request, &mut last);
+        // Boxed, or each caller above would carry and copy the request and the state of the attempt.
+        let called = Box::pin(self.attempt(call, id, request, &mut last));
         let called = called.instrument(span.clone()).await;
         let outcome = match &called {
             Ok(_) => "ok",

@@ -60,10 +60,10 @@ impl Driver {
         T: Item + Send + Sync,
         R: Rpc,
     {
-        let groups = self.group(items, deadline).await?;
-        if let [group] = groups[..] {
-            return self.call_group(group, deadline, request).await;
+        if items.len() == 1 {
+            return self.call_group(items, deadline, request).await;
         }
+        let groups = Box::pin(self.group(items, deadline)).await?;
         // A list and no lazy stream: a closure that borrows would keep this from being `Send`.
         let calls: Vec<_> = groups
             .into_iter()
