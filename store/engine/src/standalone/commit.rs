@@ -75,6 +75,9 @@ impl Log {
 struct Queue {
     waiting: VecDeque<Arc<Ticket>>,
     leading: bool,
+    /// Writers of synced groups that have yet to wake up. The next group waits for them: they are about to write
+    /// again, and would otherwise miss every second sync.
+    leaving: usize,
     /// The error after which no write is accepted any more.
     failed: Option<EngineError>,
     /// Why the last background job could not be done, until one is.
@@ -184,6 +187,14 @@ impl Committer {
             self.changed.wait(&mut queue);
         }
         queue.accepting()?;
+        self.lead_now(queue, act)
+    }
+
+    fn lead_now<R>(
+        &self,
+        queue: MutexGuard<'_, Queue>,
+        act: impl FnOnce(&mut Log) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
         let leadership = Leadership::take(self, queue);
         let result = act(&mut self.log.lock());
         if let Err(error) = &result {
@@ -222,6 +233,10 @@ impl Drop for Leadership<'_> {
 }
 
 impl Queue {
+    fn may_lead(&self) -> bool {
+        !self.leading && (self.leaving == 0 || self.failed.is_some())
+    }
+
     fn accepting(&self) -> Result<(), EngineError> {
         if self.closed {
             return Err(EngineError::Closed);
@@ -252,26 +267,38 @@ impl Inner {
                 bytes_max: self.committer.command_bytes_max as u64,
             });
         }
+        let bytes = command.len() as u64;
+        let mut queue = self.committer.queue.lock();
+        queue.accepting()?;
+        if queue.may_lead() && queue.waiting.is_empty() {
+            self.committer
+                .lead_now(queue, |log| self.commit(log, [command], batch, durability))?;
+            self.after_write(bytes);
+            return Ok(());
+        }
         let ticket = Arc::new(Ticket {
-            bytes: command.len() as u64,
+            bytes,
             command,
             batch: Mutex::new(batch),
             durability,
             outcome: Mutex::new(None),
         });
-        let mut queue = self.committer.queue.lock();
-        queue.accepting()?;
         queue.waiting.push_back(ticket.clone());
         let outcome = loop {
             if let Some(outcome) = ticket.outcome.lock().take() {
                 break outcome;
             }
-            if queue.leading {
-                self.committer.changed.wait(&mut queue);
-            } else {
-                queue = self.lead_group(queue);
+            match queue.may_lead() {
+                true => queue = self.lead_group(queue),
+                false => self.committer.changed.wait(&mut queue),
             }
         };
+        if durability == Durability::Synced {
+            queue.leaving -= 1;
+            if queue.leaving == 0 {
+                self.committer.changed.notify_all();
+            }
+        }
         drop(queue);
         outcome?;
         self.after_write(ticket.bytes);
@@ -289,9 +316,25 @@ impl Inner {
             }
             group.extend(queue.waiting.pop_front());
         }
+        let synced = group
+            .iter()
+            .filter(|it| it.durability == Durability::Synced)
+            .count();
+        queue.leaving += synced;
+        let durability = if synced > 0 {
+            Durability::Synced
+        } else {
+            Durability::Buffered
+        };
         let accepting = queue.accepting();
         let leadership = Leadership::take(&self.committer, queue);
-        let result = accepting.and_then(|()| self.commit(&mut self.committer.log.lock(), &group));
+        let mut all = WriteBatch::new();
+        for ticket in &group {
+            all.append(std::mem::take(&mut *ticket.batch.lock()));
+        }
+        let commands = group.iter().map(|it| it.command.clone());
+        let result = accepting
+            .and_then(|()| self.commit(&mut self.committer.log.lock(), commands, all, durability));
         for ticket in group {
             *ticket.outcome.lock() = Some(result.clone());
         }
@@ -303,19 +346,25 @@ impl Inner {
     }
 
     /// Append, sync, apply.
-    fn commit(&self, log: &mut Log, group: &[Arc<Ticket>]) -> Result<(), EngineError> {
+    fn commit(
+        &self,
+        log: &mut Log,
+        commands: impl IntoIterator<Item = Bytes>,
+        mut all: WriteBatch,
+        durability: Durability,
+    ) -> Result<(), EngineError> {
         let mut last = log.last;
-        let entry = |ticket: &Arc<Ticket>| {
+        let entry = |command| {
             last = last.next();
             Entry {
                 id: EntryId {
                     term: TERM,
                     index: last,
                 },
-                payload: Payload::Command(ticket.command.clone()),
+                payload: Payload::Command(command),
             }
         };
-        let entries: Vec<Entry> = group.iter().map(entry).collect();
+        let entries: Vec<Entry> = commands.into_iter().map(entry).collect();
         let batch = Batch::from(vec![Record::Entries {
             group: LOCAL,
             entries,
@@ -329,17 +378,14 @@ impl Inner {
                 other?;
             }
         }
-        if group.iter().any(|t| t.durability == Durability::Synced)
+        if durability == Durability::Synced
             && let Err(error) = log.wal.sync()
         {
             log.void_entries();
             return Err(error.into());
         }
         log.last = last;
-        let mut all = WriteBatch::new();
-        for ticket in group {
-            all.append(std::mem::take(&mut *ticket.batch.lock()));
-        }
+
         all.applied(OriginId(LOCAL.0), last.0);
         // Not `Engine::write`: buffered writes are applied before they are durable, and a flush
         // of theirs syncs the log first (`run_job`).
