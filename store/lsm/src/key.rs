@@ -111,14 +111,18 @@ pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
 
 /// The order of byte strings. Most keys differ within a few words, for which a call of `memcmp` costs more.
 #[inline]
-pub(crate) fn compare_users(mut a: &[u8], mut b: &[u8]) -> Ordering {
-    while let (Some((word_a, rest_a)), Some((word_b, rest_b))) =
-        (a.split_first_chunk(), b.split_first_chunk())
-    {
-        if word_a != word_b {
-            return u64::from_be_bytes(*word_a).cmp(&u64::from_be_bytes(*word_b));
-        }
-        (a, b) = (rest_a, rest_b);
+pub(crate) fn compare_users(a: &[u8], b: &[u8]) -> Ordering {
+    let Some(last) = a.len().min(b.len()).checked_sub(8) else {
+        return a.cmp(b);
+    };
+    let word = |bytes: &[u8], at: usize| {
+        u64::from_be_bytes(*bytes[at..].first_chunk().expect("both are so long"))
+    };
+    // The last word may overlap the one before it.
+    let mut at = 0;
+    while at < last && word(a, at) == word(b, at) {
+        at += 8;
     }
-    a.iter().cmp(b)
+    let rank = |bytes: &[u8]| u128::from(word(bytes, at.min(last))) << 64 | bytes.len() as u128;
+    rank(a).cmp(&rank(b))
 }

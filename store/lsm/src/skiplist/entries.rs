@@ -86,14 +86,9 @@ impl Place {
 
     /// Begins to load the next entry of a level into the processor's cache.
     pub(super) fn prefetch_next(self, level: usize) {
-        let _next = self.link(level).load(Ordering::Relaxed);
-        #[cfg(target_arch = "x86_64")]
-        // SAFETY: a prefetch of any address is harmless, and every such processor has it.
-        unsafe {
-            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            _mm_prefetch::<_MM_HINT_T0>(_next.cast());
-            _mm_prefetch::<_MM_HINT_T0>(_next.wrapping_byte_add(56).cast());
-        }
+        let next = self.link(level).load(Ordering::Relaxed);
+        prefetch(next);
+        prefetch(next.wrapping_byte_add(64));
     }
 
     /// The entry before this one.
@@ -244,5 +239,15 @@ impl Drop for Entries {
             // SAFETY: it was allocated with this layout.
             unsafe { dealloc(chunk.as_ptr(), *layout) };
         }
+    }
+}
+
+/// Begins to load an address into the processor's cache.
+pub(super) fn prefetch<T>(_address: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch of any address is harmless, and every such processor has it.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(_address.cast());
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A search mostly waits for memory. Several that take their steps in turn wait at the same time.
 
+use std::hint::select_unpredictable;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -34,15 +35,19 @@ impl ListWriter<'_> {
                 levels,
             })
             .collect();
+        hints
+            .iter()
+            .for_each(|hint| self.list.index.prefetch(hint.user));
         while hints.iter().any(|hint| hint.levels > 0) {
             for hint in hints.iter_mut().filter(|hint| hint.levels > 0) {
                 let level = hint.levels - 1;
-                match hint.place.next(level) {
-                    Some(next) if key::compare_users(key::user(next.key()), hint.user).is_lt() => {
-                        hint.place = next
-                    }
-                    _ => (hint.before[level], hint.levels) = (hint.place, level),
-                }
+                let next = hint.place.next(level);
+                let goes_on = next
+                    .is_some_and(|it| key::compare_users(key::user(it.key()), hint.user).is_lt());
+                // No branch: a wrong guess would also cancel the loads of the other searches.
+                hint.before[level] = hint.place;
+                hint.place = select_unpredictable(goes_on, next.unwrap_or(hint.place), hint.place);
+                hint.levels = level + usize::from(goes_on);
                 hint.place.prefetch_next(hint.levels.saturating_sub(1));
             }
         }

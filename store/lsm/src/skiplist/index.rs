@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entries::{AtomicPlace, Place};
+use super::entries::{AtomicPlace, Place, prefetch};
 
 /// Bytes of the list for each bucket, which takes 16.
 const LIST_BYTES_PER_BUCKET: u64 = 256;
@@ -35,6 +35,10 @@ impl Index {
         let at = ((hash >> 32) * self.0.len() as u64) >> 32;
         let bit = |shift: u32| 1 << ((hash >> shift) & 63);
         (&self.0[at as usize], bit(0) | bit(6) | bit(12))
+    }
+
+    pub(super) fn prefetch(&self, user: &[u8]) {
+        prefetch(self.bucket(user).0);
     }
 
     /// `None` if the key has no entry; otherwise its latest one, or the entry of another key.

@@ -16,9 +16,21 @@ type Model = BTreeMap<(Vec<u8>, std::cmp::Reverse<u64>), Vec<u8>>;
 fn filled(entries: &[(Vec<u8>, usize)]) -> (Arc<SkipList>, Model) {
     let (list, mut model) = (SkipList::new(16 << 10), Model::new());
     let mut writer = list.writer();
-    for ((user, value_bytes), sequence) in entries.iter().zip(1..) {
+    let mut hints = Vec::new();
+    for (at, (user, value_bytes)) in entries.iter().enumerate() {
+        if at % SEARCHES == 0 {
+            hints = writer.search(entries[at..].iter().take(SEARCHES).map(|it| &it.0[..]));
+        }
+        let sequence = at as u64 + 1;
         let value = Bytes::from(vec![sequence as u8; *value_bytes]);
-        let taken = writer.insert(user, key::trailer(sequence, Kind::Put), &value);
+        let taken = match value_bytes % 3 {
+            0 => writer.insert_at(
+                &hints[at % SEARCHES],
+                key::trailer(sequence, Kind::Put),
+                &value,
+            ),
+            _ => writer.insert(user, key::trailer(sequence, Kind::Put), &value),
+        };
         assert!(taken >= user.len() + value.len());
         model.insert((user.clone(), std::cmp::Reverse(sequence)), value.to_vec());
     }
@@ -31,6 +43,12 @@ fn read(iter: &Iter) -> (Vec<u8>, Vec<u8>) {
 }
 
 proptest! {
+    #[test]
+    fn keys_are_ordered_as_bytes(shared in 0..20_usize, ends in prop::array::uniform2("[a-b]{0,20}")) {
+        let [one, other] = ends.map(|end| "k".repeat(shared) + &end);
+        prop_assert_eq!(key::compare_users(one.as_bytes(), other.as_bytes()), one.cmp(&other));
+    }
+
     #[test]
     fn it_holds_what_a_sorted_map_holds(
         entries in prop::collection::vec(
