@@ -202,9 +202,10 @@ fn crash_in_recovery(
 /// Nothing in this history flushes.
 #[test]
 fn a_history_that_flushes_nothing_ends_with_a_flush() {
-    let seed = 48_001;
-    let made = history(seed, STEPS, KEYS);
-    assert!(!made.iter().any(|step| matches!(step, Step::Flush)));
+    let flushes = |step: &Step| matches!(step, Step::Flush | Step::Rotate | Step::Ingest { .. });
+    let seed = (0..10_000)
+        .find(|seed| !history(*seed, STEPS, KEYS).iter().any(flushes))
+        .expect("there is one");
     assert!(crash_everywhere(seed, "defaults", &LsmOptions::default()) > 0);
 }
 
