@@ -69,8 +69,7 @@ mod inbox;
 mod install;
 mod jobs;
 mod maintenance;
-#[cfg(test)]
-mod noop_machine;
+
 mod reserve;
 mod shard_map;
 mod shard_thread;

@@ -151,6 +151,9 @@ mod run;
 mod shard;
 mod tombstone;
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
 pub use codec::{Decoder, Encoder, FormatError};
 pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use tinykv_raft::{
     Append, Entry, EntryId, GroupId, LogIndex, Message, MessageBody, Payload, PeerId, Term,
 };
+use tinykv_replica::testing::Map;
 use tinykv_replica::{Outcome, Peer, PeerBody, PersistToken, Refusal, RegionEpoch, StoreId};
 
 use super::*;
-use crate::noop_machine::NoopMachine;
 use crate::waiters::refuse;
 
 fn append(bytes: usize) -> PeerMessage {
@@ -37,14 +37,14 @@ fn append(bytes: usize) -> PeerMessage {
     }
 }
 
-fn request(inbox: &Inbox<NoopMachine>, waiter: u64) -> Result<(), Refused> {
+fn request(inbox: &Inbox<Map>, waiter: u64) -> Result<(), Refused> {
     let (reply, _) = oneshot::channel();
     inbox.push_request(Event::Tick, WaiterId(waiter), reply)
 }
 
 #[test]
 fn messages_over_the_limit_are_dropped_and_notices_are_not() {
-    let inbox = Inbox::<NoopMachine>::new();
+    let inbox = Inbox::<Map>::new();
     inbox.push_messages((0..10).map(|_| append(MESSAGE_BYTES_MAX / 8)));
     assert_eq!(inbox.dropped(), 3);
     inbox.push_notice(Event::Persisted(PersistToken(1)));
@@ -56,7 +56,7 @@ fn messages_over_the_limit_are_dropped_and_notices_are_not() {
 
 #[test]
 fn requests_over_the_limit_are_refused() {
-    let inbox = Inbox::<NoopMachine>::new();
+    let inbox = Inbox::<Map>::new();
     for waiter in 0..REQUESTS_MAX as u64 {
         assert_eq!(request(&inbox, waiter), Ok(()));
     }
@@ -67,7 +67,7 @@ fn requests_over_the_limit_are_refused() {
 
 #[test]
 fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
-    let inbox = Inbox::<NoopMachine>::new();
+    let inbox = Inbox::<Map>::new();
     let (reply, mut outcome) = oneshot::channel();
     let pushed = inbox.push_request(Event::Tick, WaiterId(1), reply);
     assert_eq!(pushed, Ok(()));
@@ -86,7 +86,7 @@ fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
 
 #[test]
 fn proposals_gather_until_a_sync_ends_and_other_requests_pass() {
-    let inbox = Inbox::<NoopMachine>::new();
+    let inbox = Inbox::<Map>::new();
     let propose = || {
         let waiter = WaiterId(1);
         let proposal = tinykv_replica::Proposal {

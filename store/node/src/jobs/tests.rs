@@ -9,6 +9,7 @@ use tinykv_lsm::{Changes, SstWriter, WriteBatch};
 use tinykv_raft::{
     Entry, EntryId, Fetch, FetchPurpose, HardState, LogIndex, Payload, PeerId, Term,
 };
+use tinykv_replica::testing::Map;
 use tinykv_replica::{BirthRecord, InstallRecord, Peer, Region, RegionEpoch, RegionState, StoreId};
 use tinykv_wal::{Batch, Record, Wal};
 use tokio::runtime::Handle;
@@ -17,7 +18,6 @@ use super::*;
 use crate::identity::{DataDir, Role};
 use crate::inbox::Item;
 use crate::metrics::NodeMetrics;
-use crate::noop_machine::NoopMachine;
 use crate::spawn::{Fatal, Tasks, Threads};
 use crate::storage::Storage;
 use crate::transport::{Destination, Resolver, Sink, Transport};
@@ -50,7 +50,7 @@ impl Sink for Alone {
 /// A shard's jobs on a simulated disk, done by one thread.
 struct Bench {
     env: SimEnv,
-    jobs: Jobs<NoopMachine>,
+    jobs: Jobs<Map>,
     threads: Threads,
     _dir: DataDir,
     wal: Wal,
@@ -209,7 +209,7 @@ fn installation() -> SnapshotInstall {
         peer: learner(),
         snapshot: SNAPSHOT,
         state: state().into(),
-        drop: NoopMachine::ranges(&state().region),
+        drop: Map::ranges(&state().region),
         handle: HANDLE,
     }
 }
@@ -270,7 +270,7 @@ async fn data_of_a_removed_replica_waits_for_space_to_be_dropped() {
         group: GROUP,
         peer: PEER,
         region: None,
-        drop: NoopMachine::ranges(&state().region),
+        drop: Map::ranges(&state().region),
     });
     assert!(bench.heard().await.is_empty(), "there is no space");
     bench.env.set_capacity(None);

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
 use tinykv_node::checksum::Sum;
 use tinykv_raft::GroupId;
+use tinykv_replica::testing::engine_key;
 use tinykv_replica::{AdminAction, AdminCommand, Answer, Outcome};
 
-use crate::cluster::{Cluster, target};
+use crate::cluster::{Cluster, routing_key, target};
 use crate::in_time;
-use crate::map::{engine_key, routing_key};
 
 static LAST_CHECK: AtomicU64 = AtomicU64::new(0);
 

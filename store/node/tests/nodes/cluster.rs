@@ -26,6 +26,7 @@ use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::testing::{Map, engine_key};
 use tinykv_replica::{
     AdminAction, Answer, Birth, Command, Observed, Outcome, Peer, PeerChange, Refusal, Region,
     RegionChange, RegionEpoch, RegionState, ShardConfig, SplitIds, StoreId,
@@ -36,7 +37,6 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::faulty::FaultyEnv;
-use crate::map::{Map, engine_key, routing_key};
 
 const CLUSTER: u64 = 7;
 /// How long a condition may take to come true.
@@ -579,4 +579,9 @@ fn open(
     }
     let storage = Storage::open(&dir, engine).expect("storage");
     (dir, storage)
+}
+
+/// The routing key of a key that a group was founded with, whoever has it now.
+pub(crate) fn routing_key(founded: u64, key: &str) -> Bytes {
+    Bytes::from(format!("g{founded}/{key}"))
 }

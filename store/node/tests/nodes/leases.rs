@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::lease::Lease;
 use tinykv_raft::GroupId;
+use tinykv_replica::testing::Map;
 use tinykv_replica::{Answer, Outcome};
 
 use crate::cluster::{Cluster, target};
 use crate::in_time;
-use crate::map::Map;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_read_is_served_under_a_lease_where_that_is_off() {

@@ -4,7 +4,6 @@ mod checks;
 mod cluster;
 mod faulty;
 mod leases;
-mod map;
 mod merges;
 mod sleep;
 mod splits;

@@ -1,8 +1,7 @@
 //! Regions merged over the shards of several processes that end and come back.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, routing_key};
 use crate::in_time;
-use crate::map::routing_key;
 
 const KEYS: [&str; 6] = ["a", "c", "e", "g", "i", "k"];
 

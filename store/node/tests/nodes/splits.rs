@@ -3,9 +3,8 @@
 use tinykv_raft::GroupId;
 use tinykv_replica::{Outcome, Refusal, RegionEpoch, StoreId};
 
-use crate::cluster::{Cluster, target};
+use crate::cluster::{Cluster, routing_key, target};
 use crate::in_time;
-use crate::map::routing_key;
 
 const KEYS: [&str; 6] = ["a", "c", "e", "g", "i", "k"];
 

@@ -4,55 +4,8 @@ use bytes::Bytes;
 use tinykv_raft::{LogIndex, PeerId, Term};
 
 use super::*;
-use crate::machine::{ApplyContext, KeyRange, NeedsKeys, ReadError, Reader};
-use crate::outcome::Refusal;
 use crate::region::Peer;
-
-/// Keeps a number of its own; no boundary at "stays" goes.
-struct Machine;
-
-impl StateMachine for Machine {
-    type Reply = ();
-    type Command = ();
-
-    fn ranges(_: &Region) -> Vec<KeyRange> {
-        Vec::new()
-    }
-
-    fn state_key(_: GroupId) -> Bytes {
-        Bytes::new()
-    }
-
-    fn decode(_: &Bytes) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn check(_: &std::sync::Arc<Region>, (): &()) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn may_join(border: &[u8]) -> bool {
-        border != b"stays"
-    }
-
-    fn join(target: &Bytes, source: &Bytes) -> Bytes {
-        target.max(source).clone()
-    }
-
-    fn restore(&mut self, _: &RegionState, _: &dyn Reader) -> Result<(), ReadError> {
-        Ok(())
-    }
-
-    fn apply(
-        &mut self,
-        _: &std::sync::Arc<Region>,
-        _: EntryId,
-        (): (),
-        _: &mut ApplyContext<'_>,
-    ) -> Result<(), NeedsKeys> {
-        Ok(())
-    }
-}
+use crate::testing::Map;
 
 fn state(id: u64, start: &'static str, end: &'static str, version: u64) -> RegionState {
     let peer = |store| Peer::voter(PeerId(10 * id + store), StoreId(store));
@@ -78,7 +31,7 @@ fn freeze(source: &RegionState, target: &RegionState) -> RegionState {
 }
 
 fn absorb(target: &RegionState, source: &RegionState) -> RegionState {
-    merged::<Machine>(target, &freeze(source, target))
+    merged::<Map>(target, &freeze(source, target))
 }
 
 #[test]
@@ -88,7 +41,7 @@ fn the_union_is_newer_than_both_and_keeps_the_later_of_what_the_machines_keep() 
         let frozen = freeze(source, target);
         assert_eq!(frozen.region.epoch.version, source.region.epoch.version + 1);
         assert_eq!(frozen.region.epoch.conf_ver, 4);
-        let merged = merged::<Machine>(target, &frozen);
+        let merged = merged::<Map>(target, &frozen);
         assert_eq!(
             (&merged.region.start[..], &merged.region.end[..]),
             (&b""[..], &b""[..])
@@ -106,7 +59,7 @@ fn the_union_is_newer_than_both_and_keeps_the_later_of_what_the_machines_keep() 
 fn who_does_not_fit_is_told_why() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "", 8));
     let check = |source: &RegionState, target: &RegionState| {
-        super::check::<Machine>(&source.region, &target.region)
+        super::check::<Map>(&source.region, &target.region)
     };
     assert_eq!(check(&left, &right), Ok(()));
     assert_eq!(check(&right, &left), Ok(()));

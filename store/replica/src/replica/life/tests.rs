@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,12 +19,12 @@ use crate::event::{
     AdminAction, AdminRequest, Birth, Event, InstallError, LocalBody, LocalMessage, PeerBody,
     PeerMessage, ReceivedSnapshot,
 };
-use crate::machine::{ApplyContext, KeyRange, Lookup, NeedsKeys, ReadError, Reader, StateMachine};
+use crate::machine::{KeyRange, Lookup, ReadError, Reader};
 use crate::merge::Absorbed;
-use crate::outcome::Refusal;
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 use crate::shard::Shard;
 use crate::split::SplitIds;
+use crate::testing::Map;
 use crate::{Effects, ShardConfig};
 
 const HERE: StoreId = StoreId(1);
@@ -36,50 +35,8 @@ const BORDER: &[u8] = b"m";
 const CHILDREN: u64 = 10;
 const LATE: Duration = Duration::from_secs(3_600);
 
-/// A state machine that keeps nothing.
+/// An empty engine.
 struct Nothing;
-
-impl StateMachine for Nothing {
-    type Reply = ();
-    type Command = ();
-
-    fn ranges(region: &Region) -> Vec<KeyRange> {
-        let end = match region.end.is_empty() {
-            true => Bytes::from_static(b"~"),
-            false => region.end.clone(),
-        };
-        vec![KeyRange {
-            start: region.start.clone(),
-            end,
-        }]
-    }
-
-    fn state_key(group: GroupId) -> Bytes {
-        Bytes::from(format!("!{group}"))
-    }
-
-    fn decode(_: &Bytes) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn check(_: &Arc<Region>, (): &()) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn restore(&mut self, _: &RegionState, _: &dyn Reader) -> Result<(), ReadError> {
-        Ok(())
-    }
-
-    fn apply(
-        &mut self,
-        _: &Arc<Region>,
-        _: EntryId,
-        (): (),
-        _: &mut ApplyContext<'_>,
-    ) -> Result<(), NeedsKeys> {
-        Ok(())
-    }
-}
 
 impl Reader for Nothing {
     fn get(&self, _: &[u8]) -> Lookup {
@@ -97,7 +54,7 @@ impl Reader for Nothing {
 
 /// A store and what its shell has yet to say.
 struct World {
-    shard: Shard<Nothing>,
+    shard: Shard<Map>,
     now: Duration,
     /// The next peer of each group without one.
     next_peers: BTreeMap<GroupId, PeerId>,
@@ -114,7 +71,7 @@ impl World {
     fn new() -> World {
         let config = ShardConfig::new(HERE, 1);
         World {
-            shard: Shard::new(config, Box::new(|_| Nothing)),
+            shard: Shard::new(config, Box::new(|_| Map)),
             now: Duration::from_secs(1),
             next_peers: BTreeMap::new(),
             ids: CHILDREN,
@@ -135,7 +92,7 @@ impl World {
         }
     }
 
-    fn take(&mut self, effects: Effects<()>) {
+    fn take(&mut self, effects: Effects<Option<Bytes>>) {
         self.unpersisted.extend(effects.persist);
         self.local.extend(effects.local);
         for install in effects.snapshot_installs {

@@ -1,16 +1,18 @@
-//! The smallest state machine worth replicating: `key=value` sets a key and answers what it had.
+//! The smallest state machine worth replicating, for tests: `key=value` sets a key and answers what it had.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId};
-use tinykv_replica::{
+
+use crate::{
     ApplyContext, KeyRange, NeedsKeys, ObservationKind, ReadError, Reader, Refusal, Region,
     RegionState, StateMachine,
 };
 
-/// Keeps nothing in memory.
-pub(crate) struct Map;
+/// Keeps nothing in memory. Regions are never merged at the key `stays`.
+#[derive(Debug)]
+pub struct Map;
 
 impl StateMachine for Map {
     type Reply = Option<Bytes>;
@@ -50,6 +52,14 @@ impl StateMachine for Map {
         }
     }
 
+    fn may_join(border: &[u8]) -> bool {
+        border != b"stays"
+    }
+
+    fn join(target: &Bytes, source: &Bytes) -> Bytes {
+        target.max(source).clone()
+    }
+
     fn restore(&mut self, _state: &RegionState, _reader: &dyn Reader) -> Result<(), ReadError> {
         Ok(())
     }
@@ -70,11 +80,6 @@ impl StateMachine for Map {
 }
 
 /// Where a key lies in the engine.
-pub(crate) fn engine_key(key: &[u8]) -> Bytes {
+pub fn engine_key(key: &[u8]) -> Bytes {
     Bytes::from([b"r", key].concat())
-}
-
-/// The routing key of a key that a group was founded with, whoever has it now.
-pub(crate) fn routing_key(founded: u64, key: &str) -> Bytes {
-    Bytes::from(format!("g{founded}/{key}"))
 }
