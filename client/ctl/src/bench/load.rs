@@ -178,14 +178,14 @@ impl Load {
         operation: Operation,
         random: &mut SmallRng,
     ) -> Result<(), TransactionError> {
-        let keys = [(); 2].map(|()| key(self.keys.choose(random)));
+        let keys = [(); 2].map(|()| self.keys.choose(random));
         let value = self.values.choose(random);
         let done = client.transaction(async |transaction| {
-            let [one, other] = &keys;
             if operation == Operation::Commit {
-                transaction.put(one.clone(), value.clone());
+                transaction.put(key(keys[0]), value.clone());
                 return Ok(());
             }
+            let [one, other] = keys.map(key);
             let found = (transaction.get(one.clone()), transaction.get(other.clone()));
             let (first, second) = tokio::try_join!(found.0, found.1)?;
             transaction.put(one.clone(), second.unwrap_or_else(|| value.clone()));
