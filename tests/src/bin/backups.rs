@@ -1,13 +1,19 @@
 //! The cost of a backup to writers, the size of a second one, and the speed of clone and restore.
+//! As the data is there, also what its size costs readers.
 
 use std::error::Error;
+use std::ops::Range;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
 use serde_json::Value;
+use tinykv_backup::Job;
+use tinykv_client::placement::Link;
 use tinykv_client::{Bytes, Options, RawClient};
 use tinykv_env::Prng;
+use tinykv_proto::backup::StartRequest;
 use tinykv_tests::cluster::{Cluster, Usage, role_binary, scenario};
 use tinykv_tests::program;
 use tokio::task::JoinSet;
@@ -15,7 +21,10 @@ use tokio::time::{Instant, sleep};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Measures backups of three stores. Needs five times the data as free space in TMPDIR.
+/// Long enough for each store to write a file of a backup beside writers.
+const TURN: Duration = Duration::from_secs(15);
+
+/// Measures backups of three stores. Needs three times the data as free space in TMPDIR.
 #[derive(Debug, Parser)]
 struct Args {
     /// MiB of values, which have 1 KiB each and compress to half
@@ -40,22 +49,34 @@ async fn run(mib: u64) -> Outcome<()> {
         },
     );
     let create = format!("backup create {}", place.path().display());
-    fill(&client, mib).await;
-    await_rest(&cluster).await?;
-
-    let before = write_rate(&cluster, 8, || true);
-    let (begun, _) = (Instant::now(), cluster.json(&create));
-    let during = write_rate(&cluster, usize::MAX, || {
-        cluster.json("backup schedule")["completed_age_ms"].is_null()
-    });
-    let (took, after) = (begun.elapsed(), write_rate(&cluster, 8, || true));
+    for part in [0..mib / 100, mib / 100..mib] {
+        let begun = Instant::now();
+        fill(&client, part.clone()).await;
+        let took = begun.elapsed();
+        await_rest(&cluster).await?;
+        let get = move |client: RawClient, random: u64| async move {
+            client
+                .get(key(random % (part.end * 1024).max(1)))
+                .await
+                .is_ok()
+        };
+        let (_cold, warm) = (rate(&client, get).await, rate(&client, get).await);
+        println!(
+            "{} MiB after {took:.0?} of writing: {warm:.0} gets a second",
+            part.end
+        );
+    }
     println!(
-        "puts a second: {before:.0} before, {during:.0} during the backup of {took:.0?}, {after:.0} after"
+        "puts during a backup / without: {:.3}",
+        slowdown(&cluster, &client).await?
     );
-    println!("during / without: {:.3}", during / before.midpoint(after));
 
-    let first = cluster.json(&format!("backup list {}", place.path().display()))[0].clone();
-    let changed = (number(&first["regions"]) / 100.0).ceil() as u64;
+    let (begun, first) = (Instant::now(), cluster.json(&format!("{create} --wait")));
+    println!(
+        "without writers a backup takes {:.0?}: {first}",
+        begun.elapsed()
+    );
+    let changed = (number(&first["regions"]) / 100.0).round().max(1.0) as u64;
     for region in 0..changed {
         cluster.json(&format!(
             "put {} changed",
@@ -98,8 +119,8 @@ async fn start(stores: usize) -> Outcome<Cluster> {
     Ok(scenario::start(planned).await?)
 }
 
-async fn fill(client: &RawClient, mib: u64) {
-    let (mut calls, mut random) = (JoinSet::new(), Prng::new(1));
+async fn fill(client: &RawClient, mib: Range<u64>) {
+    let (mut calls, mut random) = (JoinSet::new(), Prng::new(mib.start));
     let mut value = || {
         Bytes::from(
             (0..64)
@@ -108,7 +129,7 @@ async fn fill(client: &RawClient, mib: u64) {
                 .repeat(2),
         )
     };
-    for batch in 0..mib {
+    for batch in mib {
         let (client, pairs) = (
             client.clone(),
             (0..1024)
@@ -144,13 +165,57 @@ async fn await_rest(cluster: &Cluster) -> Outcome<()> {
     }
 }
 
-/// The mean of runs of five seconds with 64 callers.
-fn write_rate(cluster: &Cluster, runs_max: usize, goes_on: impl Fn() -> bool) -> f64 {
-    let run =
-        |_| number(&cluster.json("bench put --warm-up 0 --duration 5 --keep")["calls_per_second"]);
-    let rates: Vec<f64> = (0..runs_max).take_while(|_| goes_on()).map(run).collect();
-    println!("{rates:.0?}");
-    rates.iter().sum::<f64>() / rates.len() as f64
+/// The rate of puts beside a backup, by that without one. The speed of a machine drifts by more than a backup costs,
+/// so the two take turns: each backup is given up at the end of its turn.
+async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
+    let put = |client: RawClient, random: u64| async move {
+        client
+            .put(
+                format!("load/{}", random % 100_000),
+                format!("{random:0100}"),
+            )
+            .await
+            .is_ok()
+    };
+    let stores = Arc::new(tinykv_backup::Cluster::new(Link::new(
+        &cluster.placements(),
+        TURN,
+    )));
+    let mut rates = [Vec::new(), Vec::new()];
+    rate(client, put).await;
+    for has_backup in [false, true, true, false].repeat(4) {
+        let place = tempfile::tempdir()?;
+        let request = StartRequest {
+            url: place.path().display().to_string(),
+            ..StartRequest::default()
+        };
+        let backup = Job::new(Arc::clone(&stores), &request).await?;
+        rates[usize::from(has_backup)].push(tokio::select! {
+            rate = rate(client, put) => rate,
+            ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),
+        });
+    }
+    println!("puts a second without a backup and with one: {rates:.0?}");
+    Ok(rates[1].iter().sum::<f64>() / rates[0].iter().sum::<f64>())
+}
+
+/// Successful calls a second of 64 callers, over one turn. Each call gets a random number.
+async fn rate<F: Future<Output = bool> + Send>(
+    client: &RawClient,
+    call: impl Fn(RawClient, u64) -> F + Copy + Send + 'static,
+) -> f64 {
+    let (mut callers, end) = (JoinSet::new(), Instant::now() + TURN);
+    for _ in 0..64 {
+        let (client, mut random) = (client.clone(), Prng::new(tinykv_backup::random_id()));
+        callers.spawn(async move {
+            let mut calls = 0;
+            while Instant::now() < end {
+                calls += u32::from(call(client.clone(), random.next_u64()).await);
+            }
+            f64::from(calls)
+        });
+    }
+    callers.join_all().await.iter().sum::<f64>() / TURN.as_secs_f64()
 }
 
 /// The tables of the clone that have a second name, and the others.

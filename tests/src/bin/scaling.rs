@@ -1,0 +1,123 @@
+//! What regions, connections, large values and transactions cost three stores, and how steady writes are.
+
+use std::error::Error;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Parser;
+use serde_json::Value;
+use tinykv_tests::cluster::operator::split_often;
+use tinykv_tests::cluster::{Cluster, role_binary, scenario};
+use tinykv_tests::program;
+use tokio::time::Instant;
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// Runs `tinykv-ctl bench` in pairs that take turns, and prints the ratios.
+#[derive(Debug, Parser)]
+struct Args {
+    /// Pairs of each kind; medians are told
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
+    rounds: u8,
+}
+
+fn main() -> ExitCode {
+    program::run(async {
+        Box::pin(run(Args::parse().rounds))
+            .await
+            .map_err(|error| error.to_string())
+    })
+}
+
+async fn run(rounds: u8) -> Outcome<()> {
+    let pair = |name: &str, runs: [(&Cluster, &str); 2]| {
+        let rates = |_| runs.map(|(cluster, work)| rate(&bench(cluster, work, 3)));
+        let mut pairs: Vec<_> = (0..rounds).map(rates).collect();
+        pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
+        let [base, other] = pairs[pairs.len() / 2];
+        println!("{name}: {:.2} {pairs:.0?}", other / base);
+    };
+    pair(
+        "one-phase commits / puts",
+        [(&start(1).await?, "put"), (&start(1).await?, "txn")],
+    );
+    for work in ["put", "get"] {
+        let one = start(1).await?;
+        pair(
+            &format!("{work}, 1,000 regions / 1"),
+            [(&one, work), (&start(1_000).await?, work)],
+        );
+        let [few, many] = [1, 1_000].map(|it| format!("{work} --callers 1000 --connections {it}"));
+        pair(
+            &format!("{work}, 1,000 connections / 1"),
+            [(&one, &few), (&one, &many)],
+        );
+    }
+    for (work, bytes, values) in [
+        ("batch-put", 100, 50),
+        ("put", 10 << 10, 1),
+        ("put", 1 << 20, 1),
+    ] {
+        let disk = disk_mib_per_second()?;
+        let report = bench(
+            &start(1).await?,
+            &format!("{work} --value-size {bytes}"),
+            10,
+        );
+        let written = rate(&report) * f64::from(3 * bytes * values) / f64::from(1 << 20);
+        println!(
+            "{work} of {bytes} bytes: three replicas take {written:.0} MiB/s, the disk {disk:.0}"
+        );
+    }
+    let (cluster, work) = (start(1).await?, "put --keys 10000000");
+    let highest = rate(&bench(&cluster, work, 20));
+    let report = bench(&cluster, &format!("{work} --rate {:.0}", 0.7 * highest), 90);
+    println!(
+        "at 70 % of {highest:.0} puts a second: {}, errors {}",
+        report["latencies"], report["errors"]
+    );
+    Ok(())
+}
+
+/// A cluster in which the keys of `bench` lie in so many regions.
+async fn start(regions: u32) -> Outcome<Cluster> {
+    let planned = Cluster::new(&role_binary()?, 1, 3)?;
+    let planned = planned.with_store_arguments(&[
+        "--memory",
+        "2GiB",
+        "--region-split-qps",
+        "0",
+        "--region-split-flow",
+        "0",
+    ]);
+    let cluster = scenario::start(planned).await?;
+    cluster.done(&["config", "set", "merge_limit", "0"]);
+    let border = |at| Bytes::from(format!("tinykv-ctl/bench/{:012}", at * 100_000 / regions));
+    split_often(
+        &cluster.placements(),
+        &Vec::from_iter((1..regions).map(border)),
+        Duration::from_secs(120),
+    )
+    .await?;
+    Ok(cluster)
+}
+
+fn bench(cluster: &Cluster, work: &str, seconds: u32) -> Value {
+    cluster.json(&format!(
+        "bench {work} --keep --warm-up 1 --duration {seconds}"
+    ))
+}
+
+fn rate(report: &Value) -> f64 {
+    report["calls_per_second"].as_f64().unwrap_or(f64::NAN)
+}
+
+fn disk_mib_per_second() -> Outcome<f64> {
+    const MIB: u32 = 1024;
+    let (mut file, block, begun) = (tempfile::tempfile()?, vec![1; 1 << 20], Instant::now());
+    (0..MIB).try_for_each(|_| file.write_all(&block))?;
+    file.sync_all()?;
+    Ok(f64::from(MIB) / begun.elapsed().as_secs_f64())
+}
