@@ -35,6 +35,10 @@ const LONG_ANSWER: usize = 512 << 10;
 /// Answers that travel together, at most: so many, and about so many bytes.
 const GROUP_CALLS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
+/// Calls under way are answered in about so many groups of at least so many, so that the client works on one while
+/// the store makes the next. With one group the two would take turns.
+const GROUPS: usize = 4;
+const GROUP_CALLS_MIN: usize = 16;
 
 /// The next message; while memory is short, the client has to wait.
 async fn message(
@@ -51,6 +55,8 @@ pub(super) struct Batch {
     requests: Streaming<BatchCommandsRequest>,
     /// Whether more requests may come.
     open: bool,
+    /// Whether the last group was full, and should leave before more work is done.
+    is_group_full: bool,
     /// Read from the stream, not begun.
     waiting: VecDeque<(u64, Option<Asked>)>,
     running: FuturesUnordered<BoxFuture<'static, Done>>,
@@ -71,6 +77,7 @@ impl Batch {
             calls: Arc::new(calls),
             requests,
             open: true,
+            is_group_full: false,
             waiting: VecDeque::new(),
             running: FuturesUnordered::new(),
             cost: 0,
@@ -85,6 +92,11 @@ impl Batch {
     }
 
     async fn next(&mut self) -> Option<Result<BatchCommandsResponse, Status>> {
+        if std::mem::take(&mut self.is_group_full) {
+            // Once for the encoder to hand its buffer over, and once for the connection to write it.
+            tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
+        }
         let stop = self.calls.shared.stop.clone();
         loop {
             self.begin();
@@ -149,6 +161,7 @@ impl Batch {
     /// Adds what else is done by now.
     fn group(&mut self, first: Done) -> BatchCommandsResponse {
         let mut group = BatchCommandsResponse::default();
+        let calls_max = (self.running.len() / GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(done) = next {
@@ -157,7 +170,8 @@ impl Batch {
             bytes += response.encoded_len();
             group.responses.push(response);
             group.request_ids.push(done.id);
-            if group.responses.len() >= GROUP_CALLS_MAX || bytes >= GROUP_BYTES_MAX {
+            if group.responses.len() >= calls_max || bytes >= GROUP_BYTES_MAX {
+                self.is_group_full = true;
                 break;
             }
             next = self.running.next().now_or_never().flatten();
