@@ -35,7 +35,7 @@ struct Open {
     writes: Mutex<Option<Writes>>,
     mode: Mode,
     /// None before the first pessimistic lock. Held while one is asked for.
-    reservations: tokio::sync::Mutex<Option<Reservations>>,
+    reservations: tokio::sync::Mutex<Option<Box<Reservations>>>,
 }
 
 /// When a key that is read for an update is locked.
@@ -100,7 +100,8 @@ impl Transaction {
                 let keyspace = self.open.snapshot.cluster().keyspace();
                 let stored = keyspace.stored(&key);
                 let mut locks = self.open.reservations.lock().await;
-                let locks = locks.get_or_insert_with(|| Reservations::new(self.holder(&stored)));
+                let locks =
+                    locks.get_or_insert_with(|| Box::new(Reservations::new(self.holder(&stored))));
                 let reserved = Box::pin(locks.reserve(stored)).await;
                 reserved.map_err(|error| keyspace.own_error(error))?
             }

@@ -58,7 +58,7 @@ impl Snapshot {
             let Some(error) = answer.error else {
                 return Ok((!answer.not_found).then_some(answer.value));
             };
-            self.settle(&mut resolver, [error]).await?;
+            Box::pin(self.settle(&mut resolver, [error])).await?;
         }
     }
 

@@ -19,6 +19,8 @@ use crate::shell::Driver;
 /// Callers that one request serves, at most.
 const TOGETHER_MAX: usize = 4_096;
 
+/// How often a request waits for more callers, while they keep coming.
+const YIELDS_MAX: usize = 4;
 /// How long the open stream may be silent before the leader is searched for.
 const SILENCE: Duration = Duration::from_millis(200);
 
@@ -70,7 +72,13 @@ impl Timestamps {
     /// Makes one request for the callers that wait now.
     async fn serve(&self, driver: &Driver, kept: &mut Option<TimestampStream>, deadline: Duration) {
         // Callers come in bunches, woken by one answer of a store. Without this the first would ask alone.
-        tokio::task::yield_now().await;
+        for _ in 0..YIELDS_MAX {
+            let before = self.waiting.lock().len();
+            tokio::task::yield_now().await;
+            if self.waiting.lock().len() == before {
+                break;
+            }
+        }
         let served: Vec<_> = {
             let mut waiting = self.waiting.lock();
             let count = waiting.len().min(TOGETHER_MAX);

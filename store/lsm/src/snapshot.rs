@@ -266,7 +266,7 @@ impl Snapshot {
                 }
             }
         }
-        for level in 1..version.level_count() {
+        for level in (1..version.level_count()).filter(|it| !version.level(*it).is_empty()) {
             let mut last: Option<&Arc<TableFile>> = None;
             let mut getter = None;
             for asked in asked.iter_mut().filter(|asked| asked.answer.is_none()) {

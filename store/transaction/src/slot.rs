@@ -68,7 +68,7 @@ impl Slot {
         let keys = command.keys();
         assert_eq!(keys.len() * Slot::RECORDS, records.len(), "all were read");
         let slots = keys.into_iter().zip(records.chunks_exact(Slot::RECORDS));
-        let slot = |(key, records): (&Bytes, &[Option<Bytes>])| {
+        let slot = |(key, records): (&Bytes, &[Option<Bytes>])| -> Result<Slot, RecordError> {
             let start = command.start();
             let lock = records[0].as_ref().map(Lock::decode).transpose()?;
             let newest = records[1].as_ref().map(Newest::decode).transpose()?;
@@ -86,7 +86,12 @@ impl Slot {
                 }),
             })
         };
-        slots.map(slot).collect()
+        // Sized here: collecting results would make room for four of these large values.
+        let mut loaded = Vec::with_capacity(slots.len());
+        for found in slots {
+            loaded.push(slot(found)?);
+        }
+        Ok(loaded)
     }
 
     /// What became of the transaction here; `None`: nothing yet, or it has been collected.

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
-use tinykv_client::{BatchError, Error, RawClient, Scan, TransactionClient, TransactionError};
+use tinykv_client::{
+    BatchError, Error, RawClient, Scan, Transaction, TransactionClient, TransactionError,
+};
 use tokio::time::{Instant, sleep_until};
 
 use super::keys::{Keys, PREFIX_END, key, random};
@@ -180,11 +182,14 @@ impl Load {
     ) -> Result<(), TransactionError> {
         let keys = [(); 2].map(|()| self.keys.choose(random));
         let value = self.values.choose(random);
-        let done = client.transaction(async |transaction| {
-            if operation == Operation::Commit {
+        if operation == Operation::Commit {
+            let put = async |transaction: Transaction| {
                 transaction.put(key(keys[0]), value.clone());
-                return Ok(());
-            }
+                Ok(())
+            };
+            return client.transaction(put).await;
+        }
+        let done = client.transaction(async |transaction| {
             let [one, other] = keys.map(key);
             let found = (transaction.get(one.clone()), transaction.get(other.clone()));
             let (first, second) = tokio::try_join!(found.0, found.1)?;

@@ -424,6 +424,12 @@ fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
 /// Whether these are all keys of the transaction, as far as its client says. Some clients say so of each part,
 /// and also when a region was split and they send the same again in two parts.
 fn is_whole(request: &pb::PrewriteRequest) -> bool {
+    if request.secondaries.is_empty() {
+        return request
+            .mutations
+            .iter()
+            .any(|it| it.key == request.primary_lock);
+    }
     let keys: BTreeSet<&Bytes> = request.mutations.iter().map(|it| &it.key).collect();
     let mut named = request.secondaries.iter().chain([&request.primary_lock]);
     named.all(|key| keys.contains(key))
