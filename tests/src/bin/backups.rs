@@ -22,7 +22,10 @@ use tokio::time::{Instant, sleep};
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Long enough for each store to write a file of a backup beside writers.
-const TURN: Duration = Duration::from_secs(15);
+const TURN: Duration = Duration::from_secs(25);
+
+/// For warming up, and for reads.
+const BRIEF: Duration = Duration::from_secs(5);
 
 /// Measures backups of three stores. Needs three times the data as free space in TMPDIR.
 #[derive(Debug, Parser)]
@@ -48,7 +51,7 @@ async fn run(mib: u64) -> Outcome<()> {
             deadline: Duration::from_secs(120),
         },
     );
-    let create = format!("backup create {}", place.path().display());
+    let create = format!("backup create {} --timeout 3600", place.path().display());
     for part in [0..mib / 100, mib / 100..mib] {
         let begun = Instant::now();
         fill(&client, part.clone()).await;
@@ -60,7 +63,10 @@ async fn run(mib: u64) -> Outcome<()> {
                 .await
                 .is_ok()
         };
-        let (_cold, warm) = (rate(&client, get).await, rate(&client, get).await);
+        let (_cold, warm) = (
+            rate(&client, BRIEF, get).await,
+            rate(&client, BRIEF, get).await,
+        );
         println!(
             "{} MiB after {took:.0?} of writing: {warm:.0} gets a second",
             part.end
@@ -96,7 +102,12 @@ async fn run(mib: u64) -> Outcome<()> {
     for stores in [3, 1] {
         let (target, begun) = (start(stores).await?, Instant::now());
         let rate = mib as f64
-            / number(&target.json(&format!("restore {}", place.path().display()))["seconds"]);
+            / number(
+                &target.json(&format!(
+                    "restore {} --timeout 3600",
+                    place.path().display()
+                ))["seconds"],
+            );
         println!(
             "restore into {stores} stores: {rate:.0} MiB/s each; {:.0?} with the check before",
             begun.elapsed()
@@ -137,7 +148,7 @@ async fn fill(client: &RawClient, mib: Range<u64>) {
                 .collect::<Vec<_>>(),
         );
         calls.spawn(async move { while client.batch_put(pairs.clone()).await.is_err() {} });
-        if calls.len() == 4 {
+        if calls.len() == 8 {
             calls.join_next().await;
         }
     }
@@ -182,8 +193,8 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
         TURN,
     )));
     let mut rates = [Vec::new(), Vec::new()];
-    rate(client, put).await;
-    for has_backup in [false, true, true, false].repeat(4) {
+    rate(client, BRIEF, put).await;
+    for has_backup in [false, true, true, false].repeat(3) {
         let place = tempfile::tempdir()?;
         let request = StartRequest {
             url: place.path().display().to_string(),
@@ -191,7 +202,7 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
         };
         let backup = Job::new(Arc::clone(&stores), &request).await?;
         rates[usize::from(has_backup)].push(tokio::select! {
-            rate = rate(client, put) => rate,
+            rate = rate(client, TURN, put) => rate,
             ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),
         });
     }
@@ -199,12 +210,13 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
     Ok(rates[1].iter().sum::<f64>() / rates[0].iter().sum::<f64>())
 }
 
-/// Successful calls a second of 64 callers, over one turn. Each call gets a random number.
+/// Successful calls a second of 64 callers. Each call gets a random number.
 async fn rate<F: Future<Output = bool> + Send>(
     client: &RawClient,
+    time: Duration,
     call: impl Fn(RawClient, u64) -> F + Copy + Send + 'static,
 ) -> f64 {
-    let (mut callers, end) = (JoinSet::new(), Instant::now() + TURN);
+    let (mut callers, end) = (JoinSet::new(), Instant::now() + time);
     for _ in 0..64 {
         let (client, mut random) = (client.clone(), Prng::new(tinykv_backup::random_id()));
         callers.spawn(async move {
@@ -215,7 +227,7 @@ async fn rate<F: Future<Output = bool> + Send>(
             f64::from(calls)
         });
     }
-    callers.join_all().await.iter().sum::<f64>() / TURN.as_secs_f64()
+    callers.join_all().await.iter().sum::<f64>() / time.as_secs_f64()
 }
 
 /// The tables of the clone that have a second name, and the others.

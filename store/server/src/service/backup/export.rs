@@ -19,7 +19,7 @@ use crate::space;
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A backup takes one part in so many of a busy store's processors.
-const SHARE: f64 = 40.0;
+const SHARE: f64 = 80.0;
 
 /// A store that has applied so many writes in this second or the last one is busy.
 const BUSY_WRITES: u64 = 100;
