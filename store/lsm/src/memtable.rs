@@ -4,6 +4,8 @@
 //! One writer at a time (the tree's write lock), any number of readers without a lock. A reader
 //! sees what its sequence lets it see, so entries that arrive later do not disturb it.
 
+mod stretches;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -17,24 +19,20 @@ use tinykv_sync::Mutex;
 use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
-use crate::skiplist::{self, Entry, SEARCHES, SkipList};
-use crate::table::{Fetch, Getter, Lookup, Stretch};
+use crate::skiplist::{self, SEARCHES, SkipList};
+use crate::table::{Fetch, Getter, Lookup};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 
 /// What a range tombstone costs besides its bytes, about.
 const RANGE_OVERHEAD_BYTES: u64 = 128;
-/// What an entry takes besides its key and value, about.
-const ENTRY_OVERHEAD_BYTES: u64 = 48;
 /// Range tombstones at which a memtable counts as full, so that cutting them stays cheap.
 const RANGE_TOMBSTONES_MAX: usize = 1024;
 /// The same for attached tables, each of which a lookup has to consider.
 const TABLES_MAX: u64 = 64;
 /// Of every so many bytes written one key is remembered as a sample.
 const SAMPLE_BYTES: u64 = 16 << 10;
-/// A memtable up to this size, and so of at most 2048 entries, is walked instead.
-const WALK_BYTES_MAX: u64 = 256 << 10;
 
 /// The newest visible version of a key in one place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,48 +250,6 @@ impl Memtable {
             .load()
             .iter()
             .any(|f| f.start.as_ref() <= end && f.end.as_ref() > start)
-    }
-
-    /// Hands out stretches of its keys from `start` on (an empty `end`: to the last key).
-    pub(crate) fn stretches(&self, start: &[u8], end: &[u8], mut each: impl FnMut(Stretch)) {
-        if self.bytes() > WALK_BYTES_MAX {
-            for key in self.samples.lock().iter() {
-                each(Stretch {
-                    after: key.clone(),
-                    last: key.clone(),
-                    bytes: SAMPLE_BYTES,
-                });
-            }
-            return;
-        }
-        let seek = key::encode_seek(start, key::SEQUENCE_MAX);
-        // An entry belongs to the keys from its own on, so it counts into the stretch behind it.
-        let mut open: Option<(Bytes, u64)> = None;
-        for entry in std::iter::successors(self.list.seek(&seek), |entry| Entry::next(*entry)) {
-            let user = Bytes::copy_from_slice(key::user(entry.key()));
-            let bytes = ENTRY_OVERHEAD_BYTES + (user.len() + entry.value_bytes()) as u64;
-            if let Some((after, bytes)) = open.take() {
-                each(Stretch {
-                    after,
-                    last: user.clone(),
-                    bytes,
-                });
-            }
-            if !end.is_empty() && end <= user.as_ref() {
-                return;
-            }
-            open = Some((user, bytes));
-        }
-        if let Some((after, bytes)) = open {
-            // Up to the end, whatever that is.
-            let mut last = end.max(&after).to_vec();
-            last.push(0);
-            each(Stretch {
-                after,
-                last: last.into(),
-                bytes,
-            });
-        }
     }
 
     /// The newest version of a key up to a sequence.
