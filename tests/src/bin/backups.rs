@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Long enough for each store to write a file of a backup beside writers.
+/// How long writers are measured with a backup, or without one.
 const TURN: Duration = Duration::from_secs(25);
 
 /// For warming up, and for reads.

@@ -18,9 +18,11 @@ use crate::space;
 /// How long the snapshot of a region may take, with its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A backup takes one part in so many of a busy store's processors.
-const SHARE: f64 = 80.0;
-
+/// A backup takes one part in so many of a busy store's processors: the more writes, the less.
+const PARTS_MIN: f64 = 40.0;
+const PARTS_MAX: f64 = 200.0;
+/// Recent writes on each processor for one such part.
+const WRITES_PER_PART: f64 = 50.0;
 /// A store that has applied so many writes in this second or the last one is busy.
 const BUSY_WRITES: u64 = 100;
 
@@ -117,8 +119,7 @@ struct Pace<'a> {
     /// The engine's sequence at the beginning of the last second and of this one.
     sequences: [u64; 2],
     second_begun: Duration,
-    /// Time of rest for each unit of work.
-    factor: f64,
+    processors: f64,
 }
 
 impl Pace<'_> {
@@ -127,7 +128,7 @@ impl Pace<'_> {
             platform,
             sequences: [platform.lsm().snapshot().sequence().0; 2],
             second_begun: platform.env().now(),
-            factor: (SHARE / platform.processors() as f64 - 1.0).max(0.0),
+            processors: platform.processors() as f64,
         }
     }
 
@@ -140,9 +141,13 @@ impl Pace<'_> {
         if now >= self.second_begun + SECOND {
             (self.sequences, self.second_begun) = ([self.sequences[1], sequence], now);
         }
-        if sequence >= self.sequences[0] + BUSY_WRITES {
+        let writes = sequence.saturating_sub(self.sequences[0]);
+        if writes >= BUSY_WRITES {
+            let parts =
+                (writes as f64 / self.processors / WRITES_PER_PART).clamp(PARTS_MIN, PARTS_MAX);
+            let factor = (parts / self.processors - 1.0).max(0.0);
             self.platform
-                .sleep(worked.mul_f64(self.factor).min(SECOND))
+                .sleep(worked.mul_f64(factor).min(SECOND))
                 .await;
         }
     }
