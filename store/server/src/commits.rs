@@ -97,10 +97,16 @@ impl OpenCommits {
         if planted(Mutant::OpenCommitOverlooked) {
             return fates;
         }
+        // The keys of a commit leave together, so one channel serves for all that are met.
+        let mut channels = BTreeMap::new();
         let mut look = |first, last| {
-            let open = state.open.range_mut((first, last)).map(|(_, open)| open);
-            let seen = open.filter(|open| open.timestamp <= version);
-            fates.extend(seen.map(|open| Fate(open.decided.get_or_insert_default().subscribe())));
+            let open = state.open.range_mut((first, last));
+            for ((_, _, number), open) in open.filter(|(_, open)| open.timestamp <= version) {
+                let subscribe = || open.decided.get_or_insert_default().subscribe();
+                fates.push(Fate(
+                    channels.entry(*number).or_insert_with(subscribe).clone(),
+                ));
+            }
         };
         match wanted {
             Wanted::Keys(keys) => {
