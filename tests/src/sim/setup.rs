@@ -41,8 +41,8 @@ impl Profile {
     /// The fewest and the most clients there are.
     pub(super) fn clients(self) -> (u64, u64) {
         match self {
-            Profile::Quick => (3, 6),
-            Profile::Long => (3, 8),
+            Profile::Quick => (4, 7),
+            Profile::Long => (4, 8),
             Profile::Three => (5, 7),
         }
     }
