@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tinykv_tests::cluster::{Cluster, Node};
+use tinykv_tests::cluster::{Cluster, Node, http};
 use tokio::time::timeout;
 
 /// How long anything here may take.
@@ -34,6 +34,8 @@ impl Site {
             let stores: serde_json::Value = serde_json::from_str(stores).expect("JSON");
             let mut stores = stores.as_array().expect("a list").iter();
             stores.any(|store| store["address"] == address.as_str() && store["state"] == "up")
+// The list may still show the process that was killed there.
+&& runtime().block_on(http::get(&address, "/health")).is_ok()
         });
     }
 
@@ -46,11 +48,7 @@ impl Site {
     /// Waits for the end of a store that runs on the wrong copy.
     fn assert_ends(&mut self, store: usize) {
         let node = Node::Store(store);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime");
-        let ended = runtime.block_on(async { timeout(LIMIT, self.0.end_of(node)).await });
+        let ended = runtime().block_on(async { timeout(LIMIT, self.0.end_of(node)).await });
         let Ok(ended) = ended else {
             panic!("it goes on\n{}", self.0.logs());
         };
@@ -62,6 +60,13 @@ impl Site {
         assert!(said.contains(sentence), "{said}");
         assert!(said.contains(&*directory), "{said}");
     }
+}
+
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime")
 }
 
 /// Three stores that have every region each, and a fourth process without data of its own: the new host
