@@ -581,7 +581,7 @@ fn open(
     (dir, storage)
 }
 
-/// The routing key of a key that a group was founded with, whoever has it now.
+/// The routing key of a key in the first range of a group. Splits and merges do not change it.
 pub(crate) fn routing_key(founded: u64, key: &str) -> Bytes {
     Bytes::from(format!("g{founded}/{key}"))
 }
