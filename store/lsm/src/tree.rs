@@ -129,13 +129,7 @@ impl Lsm {
         let count = batch.len() as u64;
         let last = writer.last_sequence + count;
         assert!(last <= key::SEQUENCE_MAX, "sequences are used up");
-        let mut state = self.inner.state();
-        if state.active.bytes() >= self.inner.options.memtable_bytes_max
-            || state.active.is_fragmented()
-        {
-            self.inner.replace_active();
-            state = self.inner.state();
-        }
+        let state = self.inner.state();
         if state
             .active
             .insert(&self.inner, batch, writer.last_sequence + 1)
@@ -152,6 +146,12 @@ impl Lsm {
         // Never back: an ingest announces its sequence without the write lock.
         self.inner.visible.fetch_max(last, Ordering::AcqRel);
         self.inner.counters.written(batch.bytes());
+        // Closed now and not by the next write, which the pressure of this one may keep out for ever.
+        if state.active.bytes() >= self.inner.options.memtable_bytes_max
+            || state.active.is_fragmented()
+        {
+            self.inner.replace_active();
+        }
         Ok(Sequence(last))
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tinykv_env::SimEnv;
+use tinykv_env::{Prng, SimEnv};
 use tinykv_lsm::{Lsm, LsmOptions, PressureCause, Statistics, WriteBatch};
 
 use crate::support::tiny;
@@ -106,6 +106,24 @@ fn time_at_the_limit_is_counted() {
     env.advance(Duration::from_secs(3));
     assert_eq!(lsm.statistics().stalled, during);
     assert_eq!(lsm.pressure().cause, PressureCause::None);
+}
+
+/// Pressure keeps writes out, so no write may be needed to end it.
+#[test]
+fn background_work_alone_ends_all_pressure() {
+    for seed in 0..20 {
+        let random = &mut Prng::new(seed);
+        let lsm = Lsm::open(SimEnv::new(seed).shared(), Path::new("/tree"), tiny()).expect("open");
+        for _ in 0..10 {
+            for _ in 0..random.between(1, 4) {
+                // Up to eight memtables in one write.
+                let value = vec![0; 1 << random.below(16)];
+                put(&lsm, &format!("k{}", random.below(50)), &value);
+            }
+            lsm.settle().expect("settle");
+            assert_eq!(lsm.pressure().cause, PressureCause::None, "seed {seed}");
+        }
+    }
 }
 
 /// Told to pause by the clock, a compaction takes as long as its rate says; in a hurry, or run
