@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use crate::{CompactionFilter, LsmError, PrefixRule};
 
-/// How blocks are compressed on disk.
+/// How blocks are compressed on disk. A block that would shrink by less than an eighth is stored as it is; in a
+/// long row of such blocks only every eighth is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     /// As they are.
     None,
-    /// LZ4 block format; a block that would not shrink is stored as it is.
+    /// LZ4 block format.
     Lz4,
     /// Zstandard: smaller, several times slower to write and to read than LZ4. For the last level,
     /// which holds nearly all data and is rewritten least.

@@ -16,6 +16,10 @@ use crate::codec::{Malformed, Reader};
 const RATIO_MAX: usize = 256;
 /// Slower ones gain little on blocks of a few KiB.
 const ZSTD_LEVEL: i32 = 3;
+/// A block is stored as it is unless compression saves one part in so many: each read pays for it.
+const SAVED_PARTS: usize = 8;
+/// After so many blocks in a row were stored as they are, only one in so many is tried.
+const TRIES: usize = 8;
 
 /// How the bytes of a frame are to be read; stands in the block's trailer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +45,8 @@ impl Codec {
 #[derive(Default)]
 pub(super) struct Compressor {
     zstd: Option<bulk::Compressor<'static>>,
+    /// Blocks since the last one that was compressed.
+    stored: usize,
 }
 
 impl fmt::Debug for Compressor {
@@ -58,6 +64,7 @@ impl Compressor {
     ) -> Option<(Codec, Vec<u8>)> {
         let compressed = match compression {
             Compression::None => return None,
+            _ if self.stored > TRIES && !self.stored.is_multiple_of(TRIES) => None,
             Compression::Lz4 => lz4(block),
             Compression::Zstd => self
                 .zstd(block)
@@ -65,7 +72,10 @@ impl Compressor {
                 .filter(|(_, compressed)| block.len() <= compressed.len() * RATIO_MAX)
                 .or_else(|| lz4(block)),
         };
-        compressed.filter(|(_, compressed)| compressed.len() < block.len())
+        let len_max = block.len() - block.len() / SAVED_PARTS;
+        let compressed = compressed.filter(|(_, compressed)| compressed.len() < len_max);
+        self.stored = compressed.as_ref().map_or(self.stored + 1, |_| 0);
+        compressed
     }
 
     /// `None` if it would not shrink.

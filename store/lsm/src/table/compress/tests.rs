@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use tinykv_env::Prng;
 
-use super::{Codec, Compressor, RATIO_MAX, uncompress};
+use super::{Codec, Compressor, RATIO_MAX, TRIES, uncompress};
 use crate::Compression;
 
 /// Text of few words, so that every codec finds something to do.
@@ -60,6 +60,27 @@ fn what_does_not_shrink_is_stored() {
             assert_eq!(compressor.compress(&block, compression), None, "{len}");
         }
     }
+}
+
+#[test]
+fn text_behind_random_blocks_is_soon_compressed_again() {
+    let random = &mut Prng::new(5);
+    let (mut compressor, mut skipped) = (Compressor::default(), 0);
+    for random_blocks in 0..5 * TRIES {
+        for _ in 0..random_blocks {
+            // A twentieth could be saved.
+            let mut block = vec![0; 4000];
+            random.fill(&mut block[200..]);
+            assert_eq!(compressor.compress(&block, Compression::Lz4), None);
+        }
+        let block = text(random, 4000);
+        let stored = (0..TRIES)
+            .position(|_| compressor.compress(&block, Compression::Zstd).is_some())
+            .expect("one block is tried");
+        assert!(stored == 0 || random_blocks > TRIES, "{random_blocks}");
+        skipped += stored;
+    }
+    assert!(skipped > 0);
 }
 
 /// A megabyte of zeros is a few dozen bytes to zstd; a reader would not believe it.
