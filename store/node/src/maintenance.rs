@@ -39,6 +39,9 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often jobs of the pool that wait for space get another turn, in reports.
 const PATIENT_JOBS_REPORTS: u32 = 2;
 
+/// How much lower the priority of workers is than that of the process, in the steps of `nice`.
+const NICENESS: i32 = 10;
+
 /// Told once: the process goes down.
 #[derive(Default)]
 struct ShutdownSignal {
@@ -141,6 +144,9 @@ impl Maintenance {
 }
 
 fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
+    // Requests get the processors first. If that starves this work, back-pressure slows the writers.
+    // SAFETY: takes a number. On Linux it affects this thread alone; if it fails, the priority stays.
+    unsafe { libc::nice(NICENESS) };
     let lsm = parts.engine.lsm();
     let changes = lsm.changes();
     loop {
