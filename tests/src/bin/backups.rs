@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// How long writers are measured with a backup, or without one.
-const TURN: Duration = Duration::from_secs(25);
+/// How long writers are measured with a backup, or without one: long enough for a busy store to write a file.
+const TURN: Duration = Duration::from_secs(60);
 
 /// For warming up, and for reads.
 const BRIEF: Duration = Duration::from_secs(5);
@@ -192,9 +192,9 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
         &cluster.placements(),
         TURN,
     )));
-    let mut rates = [Vec::new(), Vec::new()];
+    let (mut rates, mut written_mib) = ([Vec::new(), Vec::new()], Vec::new());
     rate(client, BRIEF, put).await;
-    for has_backup in [false, true, true, false].repeat(3) {
+    for has_backup in [false, true, true, false].repeat(2) {
         let place = tempfile::tempdir()?;
         let request = StartRequest {
             url: place.path().display().to_string(),
@@ -205,8 +205,14 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
             rate = rate(client, TURN, put) => rate,
             ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),
         });
+        if has_backup {
+            let files = place.path().join("data").read_dir().into_iter().flatten();
+            let sizes = files.flatten().flat_map(|it| it.metadata());
+            written_mib.push(sizes.map(|it| it.len()).sum::<u64>() >> 20);
+        }
     }
     println!("puts a second without a backup and with one: {rates:.0?}");
+    println!("MiB that these backups wrote: {written_mib:?}");
     Ok(rates[1].iter().sum::<f64>() / rates[0].iter().sum::<f64>())
 }
 
