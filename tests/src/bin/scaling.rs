@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use serde_json::Value;
+use tinykv_client::{Options, RawClient, TransactionClient, TransactionOptions};
 use tinykv_tests::cluster::operator::split_often;
 use tinykv_tests::cluster::{Cluster, role_binary, scenario};
 use tinykv_tests::program;
@@ -42,6 +43,10 @@ async fn run(rounds: u8) -> Outcome<()> {
     pair(
         "one-phase commits / puts",
         [(&start(1).await?, "put"), (&start(1).await?, "txn")],
+    );
+    let [put, timestamp, commit] = Box::pin(single_calls(&start(1).await?)).await?;
+    println!(
+        "one caller, p50: put {put:.0?}, timestamp {timestamp:.0?}, one-phase commit {commit:.0?}"
     );
     for work in ["put", "get"] {
         let one = start(1).await?;
@@ -102,6 +107,31 @@ async fn start(regions: u32) -> Outcome<Cluster> {
     )
     .await?;
     Ok(cluster)
+}
+
+/// The median times of a put, a timestamp and a transaction of one key, which one caller makes in turn.
+async fn single_calls(cluster: &Cluster) -> Outcome<[Duration; 3]> {
+    let raw = RawClient::new(&cluster.placements(), Options::default());
+    let transactions =
+        TransactionClient::connect(&cluster.placements(), TransactionOptions::default()).await?;
+    let value = Bytes::from(vec![1; 100]);
+    let mut times = [const { Vec::new() }; 3];
+    for number in 0..5_000 {
+        let key = Bytes::from(format!("single/{number}"));
+        let begun = Instant::now();
+        raw.put(key.clone(), value.clone()).await?;
+        times[0].push(begun.elapsed());
+        let begun = Instant::now();
+        let transaction = transactions.begin().await?;
+        times[1].push(begun.elapsed());
+        transaction.put(key, value.clone());
+        transaction.commit().await?;
+        times[2].push(begun.elapsed());
+    }
+    Ok(times.map(|mut times| {
+        times.sort();
+        times[times.len() / 2]
+    }))
 }
 
 fn bench(cluster: &Cluster, work: &str, seconds: u32) -> Value {
