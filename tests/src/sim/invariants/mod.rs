@@ -25,8 +25,8 @@ pub(super) struct Invariants {
     applied: BTreeMap<(GroupId, LogIndex), (Term, u64)>,
     /// R5: how far a peer's term and commit had come in this life.
     progress: BTreeMap<(StoreId, GroupId, PeerId), Progress>,
-    /// R6: up to where a leader had committed when it applied a membership.
-    committed_in_change: BTreeMap<GroupId, EntryId>,
+    /// R6: up to where a leader had committed when it applied a membership, and the `conf_ver` before.
+    committed_in_change: BTreeMap<GroupId, (EntryId, u64)>,
     /// M3: leases in force, in true time, and what they cover.
     leases: BTreeMap<(GroupId, StoreId), Lease>,
     /// M2: epochs seen per store.
@@ -137,7 +137,8 @@ impl Invariants {
         {
             let (term, index) = (now.term, now.commit);
             let upto = EntryId { term, index };
-            self.committed_in_change.insert(group, upto);
+            self.committed_in_change
+                .insert(group, (upto, before.conf_ver));
         }
         match before {
             Some(before) if now.term < before.term || now.commit < before.commit => Err(format!(
@@ -358,18 +359,27 @@ impl Invariants {
 
     /// R6: see [`Durable::check_acknowledged`]. What a leader had committed when it applied a membership
     /// was counted before that, and may have waited to be applied: whose word it rests on is not
-    /// known here.
+    /// known here. An entry of an earlier term among these has to be durable on a majority of the
+    /// membership before.
     pub(super) fn on_acknowledged(
         &self,
         group: GroupId,
         entry: EntryId,
         regions: [Option<&Region>; 2],
     ) -> Result<(), String> {
-        let upto = self.committed_in_change.get(&group);
-        if upto.is_some_and(|upto| entry.term == upto.term && entry.index <= upto.index) {
-            return Ok(());
+        let change = self.committed_in_change.get(&group);
+        let change =
+            change.filter(|(upto, _)| entry.term <= upto.term && entry.index <= upto.index);
+        let checked = self.durable.check_acknowledged(entry, regions);
+        match change {
+            Some((upto, _)) if entry.term == upto.term => Ok(()),
+            Some((_, conf_ver)) => checked.or_else(|violation| {
+                let is_before = |it: &&Region| it.id == group && it.epoch.conf_ver == *conf_ver;
+                let before = self.described.values().find(is_before).ok_or(violation)?;
+                self.durable.check_acknowledged(entry, [Some(before), None])
+            }),
+            None => checked,
         }
-        self.durable.check_acknowledged(entry, regions)
     }
 
     /// Somebody asks for a split; the ids are of the child to be.
