@@ -69,7 +69,7 @@ macro_rules! ask {
             }
 
             fn region_error(response: &mut $response) -> Option<errorpb::Error> {
-                response.region_error.take()
+                response.region_error.take().map(|error| *error)
             }
 
             fn refusal(response: &$response) -> Option<String> {

@@ -351,8 +351,10 @@ pub struct RawGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -380,8 +382,10 @@ pub struct RawBatchGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// In the order asked; one pair with an error when the request was refused.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -412,8 +416,10 @@ pub struct RawPutRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawPutResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -447,8 +453,10 @@ pub struct RawBatchPutRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchPutResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -473,8 +481,10 @@ pub struct RawDeleteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawDeleteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -499,8 +509,10 @@ pub struct RawBatchDeleteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchDeleteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -542,8 +554,10 @@ pub struct RawScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// The pairs; one with an error when the request was refused.
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<KvPair>,
@@ -575,8 +589,10 @@ pub struct RawDeleteRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawDeleteRangeResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -607,8 +623,10 @@ pub struct RawBatchScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// The pairs.
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<KvPair>,
@@ -630,8 +648,10 @@ pub struct RawGetKeyTtlRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetKeyTtlResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -674,8 +694,10 @@ pub struct RawCasRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCasResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -706,8 +728,10 @@ pub struct RawChecksumRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawChecksumResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -741,8 +765,10 @@ pub struct SplitRegionRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SplitRegionResponse {
     /// Set when the region could not be split.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// The older form of `regions`: the part below the first key.
     #[prost(message, optional, tag = "2")]
     pub left: ::core::option::Option<super::metapb::Region>,
@@ -773,8 +799,10 @@ pub struct GetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why the key could not be read.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -820,8 +848,10 @@ pub struct ScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// In the order of the scan; a key that is locked has an error.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -846,8 +876,10 @@ pub struct BatchGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// In the order asked; a key that is locked has an error.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -967,8 +999,10 @@ pub mod prewrite_request {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PrewriteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why nothing was locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -999,8 +1033,10 @@ pub struct CommitRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why nothing was committed.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1025,8 +1061,10 @@ pub struct BatchRollbackRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchRollbackResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why the keys were not rolled back.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1051,8 +1089,10 @@ pub struct TxnHeartBeatRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnHeartBeatResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why its life was not prolonged.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1095,8 +1135,10 @@ pub struct CheckTxnStatusRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckTxnStatusResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1133,8 +1175,10 @@ pub struct CheckSecondaryLocksRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckSecondaryLocksResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1203,8 +1247,10 @@ pub struct PessimisticLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PessimisticLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why nothing was locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -1238,8 +1284,10 @@ pub struct PessimisticRollbackRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PessimisticRollbackResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why they are still locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -1267,8 +1315,10 @@ pub struct ScanLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1299,8 +1349,10 @@ pub struct CleanupRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CleanupResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1328,8 +1380,10 @@ pub struct DeleteRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteRangeResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -1354,8 +1408,10 @@ pub struct UnsafeDestroyRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnsafeDestroyRangeResponse {
     /// Never set.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// What went wrong, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -1393,8 +1449,10 @@ pub struct ResolveLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ResolveLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
     /// Why they are still there.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,

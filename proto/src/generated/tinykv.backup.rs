@@ -157,8 +157,10 @@ pub struct ExportRegionRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportRegionResponse {
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// Absent: the region is in its previous state.
@@ -189,8 +191,10 @@ pub struct RestoreFileRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreFileResponse {
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// The first key that is left; empty: none.

@@ -29,8 +29,10 @@ pub struct RawWriteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawWriteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -53,8 +55,10 @@ pub struct RawLockingRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawLockingResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -79,8 +83,10 @@ pub struct RawTransactRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawTransactResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -108,8 +114,10 @@ pub struct RawIncrementRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawIncrementResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -141,8 +149,10 @@ pub struct RawAppendRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawAppendResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -182,8 +192,10 @@ pub struct RawPutIfRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawPutIfResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -208,8 +220,10 @@ pub struct RawRemoveRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawRemoveResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -237,8 +251,10 @@ pub struct RawExpireRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawExpireResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -266,8 +282,10 @@ pub struct RawGetExpiryRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetExpiryResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -298,8 +316,10 @@ pub struct RawCountRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCountResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, tag = "1")]
-    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
+    >,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
