@@ -64,6 +64,7 @@ mod statistics;
 
 mod codec;
 mod key;
+mod prefetch;
 mod prefix;
 mod range;
 mod removal;

@@ -28,6 +28,9 @@ pub(crate) use hints::SEARCHES;
 /// sixteen million.
 const HEIGHT_MAX: usize = 12;
 
+/// Entries of a bucket that a lookup tries before it searches the list, which misses the cache about twice as often.
+const CHAIN_STEPS_MAX: usize = 6;
+
 /// See the module.
 pub(crate) struct SkipList {
     /// On every level, before the first entry; has no key.
@@ -89,9 +92,12 @@ impl SkipList {
 
     /// The newest entry of a user key up to a sequence. The versions of a key have to be added oldest first.
     pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Option<Entry<'_>> {
-        let latest = self.index.candidate(user)?;
-        if key::user(latest.key()) == user && key::sequence(latest.key()) <= sequence {
-            return Some(Entry::new(latest));
+        let mut place = self.index.candidate(user)?;
+        for _ in 0..CHAIN_STEPS_MAX {
+            if key::user(place.key()) == user && key::sequence(place.key()) <= sequence {
+                return Some(Entry::new(place));
+            }
+            place = place.earlier_in_bucket().load()?;
         }
         self.seek(&key::encode_seek(user, sequence))
             .filter(|entry| key::user(entry.key()) == user)
@@ -285,10 +291,12 @@ impl Iter {
 
     pub(crate) fn next(&mut self) {
         self.at = self.at.and_then(|at| at.next(0));
+        self.at.inspect(|at| at.prefetch_next(0));
     }
 
     pub(crate) fn prev(&mut self) {
         self.at = self.at.and_then(Place::previous);
+        self.at.inspect(|at| at.prefetch_previous());
     }
 }
 

@@ -9,11 +9,15 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 
 use bytes::Bytes;
 
+use crate::prefetch::prefetch;
+
 /// Values up to this length are copied; longer ones are shared with their writer.
 pub(super) const COPIED_BYTES_MAX: usize = 512;
 /// The first chunk of memory; each next one is twice as long, up to the last of these lengths.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
+/// Bytes of an entry that are loaded ahead: its links and a short key.
+const PREFETCH_BYTES: usize = 128;
 /// Everything begins at multiples of this.
 const ALIGN: usize = align_of::<Node>();
 
@@ -24,12 +28,26 @@ const _: () = assert!(ALIGN >= align_of::<Bytes>() && size_of::<Node>().is_multi
 struct Node {
     /// The entry before this one; null: it is the first.
     previous: AtomicPtr<Node>,
-    key_bytes: u32,
+    /// The entry that was added to its bucket of the hash index before it.
+    earlier_in_bucket: AtomicPlace,
+    /// The length of the key, shifted by a byte, and the levels that the entry is on.
+    key_bytes_and_height: u32,
     value_bytes: u32,
-    /// Levels it is on.
-    height: u8,
+}
+
+impl Node {
+    fn key_bytes(&self) -> usize {
+        (self.key_bytes_and_height >> 8) as usize
+    }
+
+    fn height(&self) -> usize {
+        (self.key_bytes_and_height & 0xff) as usize
+    }
+
     /// Whether the value stands elsewhere and belongs to others, too.
-    is_shared: bool,
+    fn is_shared(&self) -> bool {
+        self.value_bytes as usize > COPIED_BYTES_MAX
+    }
 }
 
 /// Where an entry stands. To be followed only while its [`Entries`] live.
@@ -42,6 +60,7 @@ unsafe impl Send for Place {}
 unsafe impl Sync for Place {}
 
 /// A place or none, which the writer changes while readers look.
+#[derive(Default)]
 #[repr(transparent)]
 pub(super) struct AtomicPlace(AtomicPtr<Node>);
 
@@ -69,14 +88,14 @@ impl Place {
 
     /// The pointer to the next entry of a level.
     fn link(&self, level: usize) -> &AtomicPtr<Node> {
-        debug_assert!(level < usize::from(self.node().height));
+        debug_assert!(level < self.node().height());
         let link = self.behind(level * size_of::<usize>());
         // SAFETY: as many links stand there as the entry is high.
         unsafe { &*link.cast::<AtomicPtr<Node>>() }
     }
 
     fn links_bytes(self) -> usize {
-        usize::from(self.node().height) * size_of::<usize>()
+        self.node().height() * size_of::<usize>()
     }
 
     /// The next entry of a level.
@@ -86,9 +105,12 @@ impl Place {
 
     /// Begins to load the next entry of a level into the processor's cache.
     pub(super) fn prefetch_next(self, level: usize) {
-        let next = self.link(level).load(Ordering::Relaxed);
-        prefetch(next);
-        prefetch(next.wrapping_byte_add(64));
+        prefetch(self.link(level).load(Ordering::Relaxed), PREFETCH_BYTES);
+    }
+
+    /// The same for the entry before this one.
+    pub(super) fn prefetch_previous(self) {
+        prefetch(self.node().previous.load(Ordering::Relaxed), PREFETCH_BYTES);
     }
 
     /// The entry before this one.
@@ -101,6 +123,11 @@ impl Place {
         self.node().previous.store(previous, Ordering::Release);
     }
 
+    /// The entry that was added to its bucket of the hash index before it.
+    pub(super) fn earlier_in_bucket(&self) -> &AtomicPlace {
+        &self.node().earlier_in_bucket
+    }
+
     /// Puts a new entry behind this one on a level. Who sees it there sees all of it.
     pub(super) fn insert_behind(self, level: usize, new: Place) {
         let next = self.link(level).load(Ordering::Relaxed);
@@ -110,13 +137,13 @@ impl Place {
 
     /// The internal key. The caller knows how long the entry lives.
     pub(super) fn key<'a>(self) -> &'a [u8] {
-        let value = match self.node().is_shared {
+        let value = match self.node().is_shared() {
             true => size_of::<Bytes>(),
             false => 0,
         };
         let start = self.behind(self.links_bytes() + value);
         // SAFETY: it was written there before anybody knew of the entry, and does not change.
-        unsafe { std::slice::from_raw_parts(start, self.node().key_bytes as usize) }
+        unsafe { std::slice::from_raw_parts(start, self.node().key_bytes()) }
     }
 
     pub(super) fn value_bytes(self) -> usize {
@@ -125,13 +152,13 @@ impl Place {
 
     pub(super) fn value(self) -> Bytes {
         let start = self.behind(self.links_bytes());
-        if self.node().is_shared {
+        if self.node().is_shared() {
             // SAFETY: a whole `Bytes` stands there.
             return unsafe { &*start.cast::<Bytes>() }.clone();
         }
         // SAFETY: it stands behind the key, and does not change.
         let value = unsafe {
-            let start = start.add(self.node().key_bytes as usize);
+            let start = start.add(self.node().key_bytes());
             std::slice::from_raw_parts(start, self.value_bytes())
         };
         Bytes::copy_from_slice(value)
@@ -176,10 +203,9 @@ impl Entries {
         let start = self.allocate(bytes);
         let node = Node {
             previous: AtomicPtr::default(),
-            key_bytes: u32::try_from(key_bytes).expect("keys are limited"),
+            earlier_in_bucket: AtomicPlace::default(),
+            key_bytes_and_height: u32::try_from(key_bytes << 8 | height).expect("keys are limited"),
             value_bytes: u32::try_from(value.len()).expect("values are limited"),
-            height: u8::try_from(height).expect("lists have few levels"),
-            is_shared,
         };
         // SAFETY: the memory is new, aligned, and long enough for all of this in this order.
         unsafe {
@@ -239,15 +265,5 @@ impl Drop for Entries {
             // SAFETY: it was allocated with this layout.
             unsafe { dealloc(chunk.as_ptr(), *layout) };
         }
-    }
-}
-
-/// Begins to load an address into the processor's cache.
-pub(super) fn prefetch<T>(_address: *const T) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: a prefetch of any address is harmless, and every such processor has it.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(_address.cast());
     }
 }

@@ -1,13 +1,14 @@
 //! A hash index over the keys of a skip list, which spares most searches and their cache misses.
 //!
-//! A bucket has the entry that was added to it last, and a Bloom filter of all its keys. The list is searched
-//! only if the filter passes and that entry is not the one that is wanted.
+//! A bucket has a chain of its entries, the latest first, and a Bloom filter of their keys. The list is searched
+//! only if the filter passes and the chain is too long to walk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entries::{AtomicPlace, Place, prefetch};
+use super::entries::{AtomicPlace, Place};
+use crate::prefetch::prefetch;
 
 /// Bytes of the list for each bucket, which takes 16.
 const LIST_BYTES_PER_BUCKET: u64 = 256;
@@ -38,7 +39,7 @@ impl Index {
     }
 
     pub(super) fn prefetch(&self, user: &[u8]) {
-        prefetch(self.bucket(user).0);
+        prefetch(self.bucket(user).0, size_of::<Bucket>());
     }
 
     /// `None` if the key has no entry; otherwise its latest one, or the entry of another key.
@@ -53,6 +54,9 @@ impl Index {
         let (bucket, bits) = self.bucket(user);
         let filter = bucket.filter.load(Ordering::Relaxed);
         bucket.filter.store(filter | bits, Ordering::Relaxed);
+        if let Some(earlier) = bucket.latest.load() {
+            place.earlier_in_bucket().store(earlier);
+        }
         bucket.latest.store(place);
     }
 }

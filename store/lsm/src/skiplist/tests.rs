@@ -86,6 +86,14 @@ proptest! {
         iter.seek_before(&target);
         let before = split.checked_sub(1).and_then(|at| expected.get(at));
         prop_assert_eq!(iter.valid().then(|| read(&iter)), before.cloned());
+
+        // Many entries share a bucket here, so chains are walked to their end and given up.
+        for (user, _) in &entries {
+            let newest = model.range((user.clone(), std::cmp::Reverse(sequence))..).next();
+            let newest = newest.filter(|((found, _), _)| found == user);
+            let found = list.get(user, sequence).map(|entry| key::sequence(entry.key()));
+            prop_assert_eq!(found, newest.map(|((_, sequence), _)| sequence.0));
+        }
     }
 }
 

@@ -13,6 +13,10 @@ use bytes::Bytes;
 
 use crate::codec::{Malformed, Reader, put_varint};
 use crate::key::{self, TRAILER_BYTES};
+use crate::prefetch::prefetch;
+
+/// Bytes behind a restart that a seek loads ahead, at most.
+const PREFETCH_BYTES_MAX: usize = 2 << 10;
 
 /// Collects entries in rising order.
 #[derive(Debug)]
@@ -124,6 +128,19 @@ impl Block {
             return Err(Malformed("a restart points behind the entries"));
         }
         Ok(offset)
+    }
+
+    /// Begins to load the entries up to the next restart. Each says where the next one begins, so a walk would wait
+    /// for them one by one.
+    fn prefetch_from(&self, restart: usize) -> Result<(), Malformed> {
+        let start = self.restart(restart)?;
+        let end = match restart + 1 < self.restart_count {
+            true => self.restart(restart + 1)?,
+            false => self.entries_end,
+        };
+        let bytes = end.saturating_sub(start).min(PREFETCH_BYTES_MAX);
+        prefetch(self.bytes[start..].as_ptr(), bytes);
+        Ok(())
     }
 
     fn entry(&self, offset: usize) -> Result<Entry, Malformed> {
@@ -253,6 +270,7 @@ impl BlockIter {
         let restart = self.last_restart_where(|block, index| {
             Ok(key::compare(block.restart_key(index)?, target) == Ordering::Less)
         })?;
+        self.block.prefetch_from(restart.unwrap_or(0))?;
         self.go_to_restart(restart.unwrap_or(0))?;
         while self.valid() && self.compare_stored(target) == Ordering::Less {
             self.next()?;
