@@ -43,6 +43,10 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for Watched<S> {
         S::may_join(border)
     }
 
+    fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
+        S::is_content(state, key, value)
+    }
+
     fn join(target: &Bytes, source: &Bytes) -> Bytes {
         S::join(target, source)
     }

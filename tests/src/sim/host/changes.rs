@@ -36,7 +36,11 @@ impl<S: StateMachine> Host<S> {
                 let seen = self.on_region(context, *peer, state);
                 seen.map_err(HostError::Violation)?;
             }
-            RegionChange::Machine(_) => {}
+            RegionChange::Machine(state) => {
+                if let Some(running) = &mut self.running {
+                    running.regions.insert(state.region.id, Arc::clone(state));
+                }
+            }
             RegionChange::Leader {
                 group,
                 peer,

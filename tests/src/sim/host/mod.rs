@@ -59,7 +59,7 @@ pub(super) struct Host<S: StateMachine> {
     /// Counts starts: what was scheduled for an earlier life is ignored.
     pub(super) life: u64,
     pub(super) running: Option<Running<S>>,
-    options: EngineOptions,
+    pub(super) options: EngineOptions,
     pub(super) config: ShardConfig,
     /// One renewal of a lease in so many withholds it from readers, who have to ask the shard; 0: none.
     pub(super) withholds_one_in: u64,
@@ -373,7 +373,7 @@ fn with_reader<T>(env: &SimEnv, lsm: &Lsm, run: impl FnOnce(&LsmReader<'_>) -> T
 }
 
 /// Reads of a machine as if nothing were refused; what is refused goes on as it was.
-fn without_faults<T>(env: &SimEnv, read: impl FnOnce() -> T) -> T {
+pub(super) fn without_faults<T>(env: &SimEnv, read: impl FnOnce() -> T) -> T {
     let faults = env.clear_faults();
     let found = read();
     for fault in faults {

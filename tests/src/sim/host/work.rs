@@ -373,6 +373,7 @@ impl<S: StateMachine> Host<S> {
         for range in S::ranges(&state.region) {
             pairs.extend(read_pairs(&snapshot, &range).ok()?);
         }
+        pairs.retain(|(key, value)| S::is_content(state, key, value));
         Some(Content {
             applied: running.engine.applied(group),
             epoch: state.region.epoch,

@@ -2,6 +2,7 @@
 //! ([`life`]) and serves clients ([`calls`]).
 
 mod calls;
+mod collection;
 mod life;
 mod link;
 mod platform;
@@ -30,6 +31,7 @@ use super::placement::{Contacts, Reply};
 use super::process::{AnyHost, Process};
 use super::watched::Watched;
 
+use self::collection::Collection;
 use self::life::Life;
 use self::link::Link;
 
@@ -57,6 +59,7 @@ pub(super) struct Store {
     /// Whether the world said which peers are new after damage of the log.
     knows_new_peers: bool,
     shortage: Shortage,
+    collection: Arc<Collection>,
 }
 
 impl Store {
@@ -74,6 +77,7 @@ impl Store {
             has_left: false,
             knows_new_peers: false,
             shortage: shortage(),
+            collection: Arc::default(),
         }
     }
 
@@ -223,6 +227,7 @@ impl Store {
         let interval = self.host.computer.clock.true_time(LOOK_INTERVAL);
         context.after(interval, self.host.id, self.host.life, Work::Report);
         self.host.follow_space(context, &mut self.shortage);
+        self.refresh_collection(context);
         if let Some(life) = &mut self.life {
             life.look(context, &self.host, &self.shortage);
             if life.reporting.told.cleared_here() > Timestamp::ZERO {
@@ -242,6 +247,7 @@ impl Process for Store {
         self.life = None;
         self.knows_new_peers = false;
         self.shortage = shortage();
+        self.reset_collection();
         self.host
             .start(context, Box::new(|_| Watched(RawMachine)))?;
         let running = self.host.running.as_ref();
@@ -262,6 +268,10 @@ impl Process for Store {
                 if !life.is_some_and(|life| life.runtime.on_timer(number)) {
                     return Ok(());
                 }
+            }
+            Work::Maintenance => {
+                self.host.work(context, Work::Maintenance)?;
+                self.check_collection(context)?;
             }
             work => self.host.work(context, work)?,
         }

@@ -1,0 +1,93 @@
+//! The compaction filter of a store, and what it may drop (X5).
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use tinykv_lsm::{CompactionFilter, Lsm, LsmError};
+use tinykv_replica::{RegionState, StateMachine, read_pairs};
+use tinykv_store::expiry::Expiry;
+use tinykv_store::machine::RawMachine;
+use tinykv_store::space;
+
+use super::super::event::Context;
+use super::super::host::{HostError, without_faults};
+use super::Store;
+
+/// One look in so many reads the cutoffs anew, and one of these in so many has all tables compacted. Replicas
+/// drop the same records at different times.
+const REFRESH_ONE_IN: u64 = 3;
+const REVISIT_ONE_IN: u64 = 8;
+
+/// The production filter, and the records that it has dropped since they were last checked.
+#[derive(Debug, Default)]
+pub(super) struct Collection {
+    expiry: Expiry,
+    dropped: Mutex<Vec<(Bytes, Bytes)>>,
+}
+
+impl CompactionFilter for Collection {
+    fn drops(&self, key: &[u8], value: &[u8]) -> bool {
+        let drops = self.expiry.drops(key, value);
+        if drops {
+            let mut dropped = self.dropped.lock().unwrap_or_else(PoisonError::into_inner);
+            dropped.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        }
+        drops
+    }
+}
+
+impl Store {
+    /// Gives the next life a filter that knows no cutoffs yet.
+    pub(super) fn reset_collection(&mut self) {
+        self.collection = Arc::default();
+        self.host.options.lsm.compaction_filter = Some(self.collection.clone());
+    }
+
+    /// Does what `tinykv_store::expiry::run` does in a process, once history has been cleared.
+    pub(super) fn refresh_collection(&self, context: &mut Context) {
+        let Some(life) = &self.life else { return };
+        let (_, cleared) = life.reporting.told.history();
+        if cleared.is_point() && context.random.chance(REFRESH_ONE_IN) {
+            let lsm = &life.platform.lsm;
+            let _the_cutoffs_may_stay = self.collection.expiry.refresh(lsm);
+            if context.random.chance(REVISIT_ONE_IN) {
+                lsm.revisit();
+            }
+        }
+    }
+
+    /// X5: a replica that starts from its tables misses none of the dropped records.
+    pub(super) fn check_collection(&self, context: &mut Context) -> Result<(), HostError> {
+        let dropped = self.collection.dropped.lock();
+        let dropped = std::mem::take(&mut *dropped.unwrap_or_else(PoisonError::into_inner));
+        let Some(life) = self.life.as_ref().filter(|_| !dropped.is_empty()) else {
+            return Ok(());
+        };
+        context.report.probe("record_collected");
+        let flushed = without_faults(&self.host.computer.env, || states(&life.platform.lsm));
+        let flushed = flushed.map_err(|error| self.host.failure(&error))?;
+        for (key, value) in dropped {
+            let holds = |state: &&RegionState| {
+                let ranges = RawMachine::ranges(&state.region);
+                ranges.iter().any(|it| it.start <= key && key < it.end)
+            };
+            // The record of a peer that was removed may stand beside that of its successor.
+            let holders: Vec<&RegionState> = flushed.iter().filter(holds).collect();
+            let needs = |state: &&RegionState| RawMachine::is_content(state, &key, &value);
+            if !holders.is_empty() && holders.iter().all(needs) {
+                return Err(HostError::Violation(format!(
+                    "X5: store {} drops {key:?}, which it needs after a crash: {holders:?}",
+                    self.host.id
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The states of regions that a crash would leave.
+fn states(lsm: &Lsm) -> Result<Vec<RegionState>, LsmError> {
+    let pairs = read_pairs(&lsm.flushed_snapshot(), &space::region_states())?;
+    let states = pairs.iter().map(|(_, state)| RegionState::decode(state));
+    Ok(states.filter_map(Result::ok).collect())
+}
