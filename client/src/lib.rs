@@ -63,6 +63,13 @@ mod transaction;
 
 pub mod blocking;
 
+/// The steps of a transaction's commit, without I/O. Public for the simulator alone.
+#[doc(hidden)]
+pub mod commit {
+    pub use crate::transaction::commit::{Commit, Refusal, Step};
+    pub use crate::transaction::fate::{Fate, Lock};
+}
+
 pub use address::{Address, AddressError, PlacementAddresses};
 pub use attempts::{Attempt, AttemptLog, Tried};
 pub use bytes::Bytes;

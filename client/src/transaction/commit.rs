@@ -33,7 +33,7 @@ pub(crate) fn is_small(keys: &[Bytes]) -> bool {
 
 /// Why a store refuses a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// Another transaction has locked it.
     Locked(Lock),
     /// Another transaction has committed it since this one began.
@@ -53,9 +53,10 @@ pub(crate) enum Refusal {
 }
 
 /// What to do next. Each is answered by the method that its description names.
-#[derive(Clone, Debug)]
-pub(crate) enum Step {
+#[derive(Clone, Debug, Default)]
+pub enum Step {
     /// Lock the keys that are not locked yet; [`Commit::on_locked`].
+    #[default]
     Lock,
     /// Have the transactions that hold these locks finished, or wait for them; [`Commit::on_settled`].
     Settle(Vec<Lock>),
@@ -72,8 +73,8 @@ pub(crate) enum Step {
 }
 
 /// A commit on its way.
-#[derive(Debug)]
-pub(crate) struct Commit {
+#[derive(Debug, Default)]
+pub struct Commit {
     step: Step,
     /// The failure that stands if the transaction turns out not to be committed.
     doubt: Option<TransactionError>,
@@ -82,21 +83,13 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    pub(crate) fn new() -> Commit {
-        Commit {
-            step: Step::Lock,
-            doubt: None,
-            is_tried_at_once: false,
-        }
-    }
-
     /// What to do now.
-    pub(crate) fn step(&self) -> Step {
+    pub fn step(&self) -> Step {
         self.step.clone()
     }
 
     /// The stores have answered; keys about which nothing is said are locked.
-    pub(crate) fn on_locked(&mut self, refusals: Vec<Refusal>) {
+    pub fn on_locked(&mut self, refusals: Vec<Refusal>) {
         let mut locks = Vec::new();
         for refusal in refusals {
             match refusal {
@@ -115,21 +108,22 @@ impl Commit {
     }
 
     /// The keys are about to be locked, by a request that may commit them at once.
-    pub(crate) fn on_tried_at_once(&mut self) {
+    pub fn on_tried_at_once(&mut self) {
         self.is_tried_at_once = true;
     }
 
     /// Locking the keys has committed them.
-    pub(crate) fn on_committed(&mut self, commit: Timestamp) {
+    pub fn on_committed(&mut self, commit: Timestamp) {
         self.step = Step::Committed(commit);
     }
 
     /// The locks that were in the way are gone, or may be.
-    pub(crate) fn on_settled(&mut self) {
+    pub fn on_settled(&mut self) {
         self.step = Step::Lock;
     }
 
-    pub(crate) fn on_drawn(&mut self, timestamp: Timestamp) {
+    /// Placement has given out the commit timestamp.
+    pub fn on_drawn(&mut self, timestamp: Timestamp) {
         self.step = match planted(Mutant::SecondariesFirst) {
             false => Step::Commit(timestamp),
             true => Step::Committed(timestamp),
@@ -137,7 +131,7 @@ impl Commit {
     }
 
     /// The store has answered the commit of the primary key.
-    pub(crate) fn on_answer(&mut self, answer: Result<Timestamp, Refusal>) {
+    pub fn on_answer(&mut self, answer: Result<Timestamp, Refusal>) {
         self.step = match answer {
             Ok(commit) => Step::Committed(commit),
             Err(Refusal::TooEarly) => Step::Draw,
@@ -147,7 +141,7 @@ impl Commit {
     }
 
     /// The primary key has said what became of the transaction.
-    pub(crate) fn on_fate(&mut self, fate: Fate) {
+    pub fn on_fate(&mut self, fate: Fate) {
         self.step = match fate {
             Fate::Committed(commit) => Step::Committed(commit),
             Fate::RolledBack => {
@@ -166,7 +160,7 @@ impl Commit {
     }
 
     /// A call or a wait of the present step has failed for good.
-    pub(crate) fn on_failure(&mut self, error: TransactionError) {
+    pub fn on_failure(&mut self, error: TransactionError) {
         self.step = match (&self.step, error) {
             // A copy of a request that was refused for a lock may still arrive, after that lock has gone.
             (Step::Lock | Step::Settle(_), error) if self.is_tried_at_once => {

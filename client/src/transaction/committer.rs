@@ -58,7 +58,7 @@ impl Committer {
         let holder = self.held.holder.clone();
         let cluster = &holder.cluster;
         let mut resolver = LockResolver::new(cluster, Asker::Writer(holder.start), self.deadline);
-        let mut commit = Commit::new();
+        let mut commit = Commit::default();
         loop {
             // Boxed steps: a one-phase commit does not carry and copy their state.
             let taken = match commit.step() {

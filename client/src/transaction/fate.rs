@@ -15,7 +15,7 @@ pub(crate) const WAIT_FOR_OLDER: Duration = Duration::from_millis(50);
 
 /// The lock of another transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lock {
+pub struct Lock {
     /// The locked key.
     pub(crate) key: Bytes,
     /// The transaction's primary key.
@@ -40,7 +40,7 @@ impl Lock {
 
 /// What the primary key says about a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub enum Fate {
     /// It is committed at this time.
     Committed(Timestamp),
     /// It is over and changed nothing.

@@ -15,8 +15,8 @@
 mod error;
 mod timestamp;
 
-mod commit;
-mod fate;
+pub(crate) mod commit;
+pub(crate) mod fate;
 mod writes;
 
 mod cluster;

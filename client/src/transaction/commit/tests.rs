@@ -14,7 +14,7 @@ fn lost() -> TransactionError {
 
 /// A commit whose primary key is about to be committed.
 fn locked() -> Commit {
-    let mut commit = Commit::new();
+    let mut commit = Commit::default();
     commit.on_locked(Vec::new());
     assert!(matches!(commit.step(), Step::Draw));
     commit.on_drawn(timestamp(9));
@@ -38,7 +38,7 @@ fn a_reader_may_ask_for_a_later_commit() {
 
 #[test]
 fn a_conflict_ends_it_before_anything_is_committed() {
-    let mut commit = Commit::new();
+    let mut commit = Commit::default();
     commit.on_locked(vec![Refusal::Conflict(Bytes::from("key"))]);
     let Step::Failed(error) = commit.step() else {
         panic!("{commit:?}");
@@ -88,13 +88,13 @@ fn a_lock_that_was_lost_is_asked_about() {
 
 #[test]
 fn keys_that_may_have_been_committed_at_once_are_asked_about() {
-    let mut commit = Commit::new();
+    let mut commit = Commit::default();
     commit.on_failure(lost());
     assert!(
         matches!(commit.step(), Step::Failed(_)),
         "they were only locked"
     );
-    let mut commit = Commit::new();
+    let mut commit = Commit::default();
     commit.on_tried_at_once();
     commit.on_failure(lost());
     assert!(matches!(commit.step(), Step::Ask));
@@ -115,7 +115,7 @@ fn a_commit_that_gives_way_to_a_lock_is_ended_before_it_runs_again() {
         (Fate::RolledBack, false),
         (Fate::Committed(Timestamp(9)), true),
     ] {
-        let mut commit = Commit::new();
+        let mut commit = Commit::default();
         commit.on_tried_at_once();
         commit.on_locked(vec![Refusal::Locked(lock.clone())]);
         let (key, age) = (key.clone(), Duration::ZERO);

@@ -146,7 +146,7 @@ impl Client {
             met: Met::default(),
             keys: [key(from), key(to), key(ACCOUNTS + number)],
             read: Vec::new(),
-            commit: Commit::new(),
+            commit: Commit::default(),
             unlocked: Vec::new(),
             has_asked: false,
             told,
