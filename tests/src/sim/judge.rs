@@ -123,6 +123,10 @@ const MUST_HIT_RARELY: &[&str] = &[
     "stale_lock_met",
     "fate_forgotten",
     "commit_timestamp_pushed",
+    "commit_in_doubt_forgotten",
+    "reservation_resolved_beside_its_commit",
+    "old_reservation_ended",
+    "record_collected",
 ];
 /// Of what is not drawn as a fault of its own, but happens with others.
 const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];

@@ -1,4 +1,4 @@
-//! The ways in which a teller commits: in one phase, asynchronously, in two phases.
+//! The ways in which a teller commits: in one phase, asynchronously, or [in two phases](super::two_phases).
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 
 use super::net::GaveUp;
-use super::teller::{Plan, TRIES_MAX, Teller};
+use super::teller::{ABSENT, Plan, TRIES_MAX, Teller};
 use crate::isolation::history::{Action, Fate, Write};
 
 impl Teller {
@@ -21,14 +21,14 @@ impl Teller {
     }
 
     /// A teller dies between two messages now and then.
-    fn live_on(&self) -> Result<(), GaveUp> {
+    pub(super) fn live_on(&self) -> Result<(), GaveUp> {
         match self.net.chance(20) {
             true => Err(GaveUp),
             false => Ok(()),
         }
     }
 
-    async fn commit_at_once(&self, plan: &Plan) -> Result<(), GaveUp> {
+    pub(super) async fn commit_at_once(&self, plan: &Plan) -> Result<(), GaveUp> {
         let request = pb::PrewriteRequest {
             try_one_pc: true,
             ..self.prewrite(plan, &plan.writes)
@@ -56,7 +56,7 @@ impl Teller {
     /// Gives a commit up while its command is on its way, and reads the key: the read has to wait for its fate.
     async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<(), GaveUp> {
         let version = self.net.timestamp().await;
-        self.net.call_hastily(key, request).await;
+        let _the_audit_finds_out = self.net.call_once(key, request, Some(1)).await;
         self.read(key, version).await.map(drop)
     }
 
@@ -120,54 +120,12 @@ impl Teller {
         Ok(())
     }
 
-    async fn commit_in_two_phases(&self, plan: &Plan) -> Result<(), GaveUp> {
-        let primary = &plan.writes[0].key;
-        // Clients lock all keys at the same time, so the primary may be the last.
-        let mut order: Vec<&Write> = plan.writes.iter().collect();
-        if self.net.chance(2) {
-            order.reverse();
-        }
-        for write in order {
-            let prewrite = self.prewrite(plan, std::slice::from_ref(write));
-            self.lock(&write.key, prewrite).await?;
-            self.live_on()?;
-        }
-        let commit = loop {
-            let commit_version = self.net.timestamp().await;
-            if self.net.chance(4) {
-                // Readers push the lock beyond this timestamp meanwhile.
-                let pause = Duration::from_millis(self.net.below(200));
-                self.net.sleep(pause).await;
-            }
-            self.live_on()?;
-            let request = commit_of(plan.start, commit_version, primary);
-            let answer = self.net.call(primary, request).await?;
-            match answer.error {
-                None => break answer.commit_version,
-                Some(error) if error.commit_ts_expired.is_some() => {
-                    self.history.probe("commit_timestamp_pushed");
-                }
-                Some(_) => return Err(GaveUp),
-            }
-        };
-        self.history.probe("transaction_in_two_phases");
-        let fate = Fate::Committed(commit);
-        self.history
-            .decided(plan.number, fate, Some(self.net.now()));
-        for Write { key, .. } in &plan.writes[1..] {
-            self.live_on()?;
-            self.net
-                .call(key, commit_of(plan.start, commit, key))
-                .await?;
-        }
-        Ok(())
-    }
-
-    fn prewrite(&self, plan: &Plan, writes: &[Write]) -> pb::PrewriteRequest {
+    pub(super) fn prewrite(&self, plan: &Plan, writes: &[Write]) -> pb::PrewriteRequest {
         let mutation = |write: &Write| {
             let (op, value) = match &write.action {
                 Action::Put(value) => (pb::Op::Put, &value[..]),
                 Action::Insert(value) => (pb::Op::Insert, &value[..]),
+                Action::Lock if write.key.ends_with(ABSENT) => (pb::Op::CheckNotExists, ""),
                 Action::Lock => (pb::Op::Lock, ""),
             };
             pb::Mutation {
@@ -194,7 +152,7 @@ impl Teller {
     }
 
     /// Locks keys; locks of others are resolved.
-    async fn lock(
+    pub(super) async fn lock(
         &self,
         key: &str,
         request: pb::PrewriteRequest,
@@ -220,7 +178,7 @@ impl Teller {
     }
 }
 
-fn commit_of(start_version: u64, commit_version: u64, key: &str) -> pb::CommitRequest {
+pub(super) fn commit_of(start_version: u64, commit_version: u64, key: &str) -> pb::CommitRequest {
     pb::CommitRequest {
         start_version,
         keys: vec![Bytes::from(key.to_owned())],

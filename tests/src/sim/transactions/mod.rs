@@ -11,8 +11,10 @@
 mod backups;
 mod commit;
 mod net;
+mod races;
 mod reserve;
 mod teller;
+mod two_phases;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -83,6 +85,11 @@ impl Bank {
         for _ in 0..self.tellers {
             let teller = self.teller();
             self.tasks.spawn(teller.work());
+        }
+        if self.tellers == 1 {
+            // Stores have to be quiet for it: every read tells its store of a newer version.
+            self.tellers += 1;
+            self.tasks.spawn(self.teller().chase_changes());
         }
     }
 

@@ -229,20 +229,20 @@ impl Net {
         }
     }
 
-    /// One attempt, of which the store has to answer within a millisecond. Nothing is sent without a known route.
-    pub(super) async fn call_hastily<R: Ask + Into<Asked>>(self: &Arc<Net>, key: &str, request: R) {
-        let now = self.now();
-        let mut call = Call::new(
-            Access::Read,
-            Point::At(key.to_owned().into()),
-            now,
-            DEADLINE,
-            0,
-        );
-        let step = call.next(&self.state().routes[0], now);
-        if let Step::Send(target) = step {
-            let _the_audit_finds_out = self.send(&target, request, Some(1)).await;
-        }
+    /// One attempt, which the store has to answer within `limit_ms`. Nothing is sent without a known route.
+    pub(super) async fn call_once<R: Ask + Into<Asked>>(
+        self: &Arc<Net>,
+        key: &str,
+        request: R,
+        limit_ms: Option<u64>,
+    ) -> Result<R::Response, GaveUp> {
+        let (now, point) = (self.now(), Point::At(key.to_owned().into()));
+        let mut call = Call::new(Access::Read, point, now, DEADLINE, 0);
+        let Step::Send(target) = call.next(&self.state().routes[0], now) else {
+            return Err(GaveUp);
+        };
+        let answer = self.send(&target, request, limit_ms).await;
+        answer.map_err(|_| GaveUp)
     }
 
     /// The same as `call` for a call of a store.
@@ -319,12 +319,16 @@ impl Net {
     fn send_late(self: &Arc<Net>, to: StoreId, mut packet: Packet) {
         let net = Arc::clone(self);
         packet.mark = self.mark();
-        let late = async move {
+        self.spawn(async move {
             let delay = Duration::from_millis(net.below(LATE_MS_MAX));
             net.sleep(delay).await;
             let (done, _) = oneshot::channel();
             net.state().syscalls.push(Syscall::Send(to, packet, done));
-        };
-        self.state().syscalls.push(Syscall::Spawn(Box::pin(late)));
+        });
+    }
+
+    /// Has a task run beside its caller.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.state().syscalls.push(Syscall::Spawn(Box::pin(task)));
     }
 }

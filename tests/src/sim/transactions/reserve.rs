@@ -75,7 +75,7 @@ impl Teller {
     }
 }
 
-fn lock_request(key: &str, primary: &str, start: u64) -> pb::PessimisticLockRequest {
+pub(super) fn lock_request(key: &str, primary: &str, start: u64) -> pb::PessimisticLockRequest {
     pb::PessimisticLockRequest {
         mutations: vec![pb::Mutation {
             op: pb::Op::PessimisticLock.into(),

@@ -16,6 +16,9 @@ use crate::isolation::jobs::{Job, list};
 /// How often a locked key is tried before a transaction gives up.
 pub(super) const TRIES_MAX: u32 = 60;
 
+/// The end of keys that never get a value. Transactions check that they have none.
+pub(super) const ABSENT: &str = "+absent";
+
 /// A transaction that is to be committed.
 pub(super) struct Plan {
     pub(super) number: usize,
@@ -50,7 +53,8 @@ impl Teller {
             let _may_have_died = match self.net.below(20) {
                 0..4 => self.look_back().await,
                 4 => self.read_at_length().await,
-                5 => self.look_ahead().await,
+                5 if self.net.chance(2) => self.look_ahead().await,
+                5 => self.reserve_at_the_safe_point().await,
                 _ => {
                     let mut random = Prng::new(self.net.below(u64::MAX));
                     let job = Job::draw(&mut random, self.net.now(), &self.accounts);
@@ -70,24 +74,7 @@ impl Teller {
         }
         while let Some((number, transaction)) = self.history.open_one() {
             let primary = &transaction.writes[0].key;
-            let request = pb::CheckTxnStatusRequest {
-                primary_key: Bytes::from(primary.clone()),
-                lock_ts: transaction.start,
-                current_ts: u64::MAX,
-                rollback_if_not_exist: true,
-                ..pb::CheckTxnStatusRequest::default()
-            };
-            if let Ok(status) = self.net.call(primary, request).await
-                && status.error.is_none()
-            {
-                let fate = match status.commit_version {
-                    0 if status.forgotten => {
-                        self.history.probe("fate_forgotten");
-                        Fate::Forgotten
-                    }
-                    0 => Fate::RolledBack,
-                    commit => Fate::Committed(commit),
-                };
+            if let Ok(fate) = self.ask(primary, transaction.start).await {
                 self.history.decided(number, fate, None);
             }
         }
@@ -112,6 +99,27 @@ impl Teller {
             known: None,
         });
         self.history.on_audited();
+    }
+
+    /// Asks what became of a transaction, and ends it if it is open.
+    pub(super) async fn ask(&self, primary: &str, start: u64) -> Result<Fate, GaveUp> {
+        let request = pb::CheckTxnStatusRequest {
+            primary_key: Bytes::from(primary.to_owned()),
+            lock_ts: start,
+            current_ts: u64::MAX,
+            rollback_if_not_exist: true,
+            ..pb::CheckTxnStatusRequest::default()
+        };
+        let status = self.net.call(primary, request).await?;
+        Ok(match status.commit_version {
+            _ if status.error.is_some() => Fate::Open,
+            0 if status.forgotten => {
+                self.history.probe("fate_forgotten");
+                Fate::Forgotten
+            }
+            0 => Fate::RolledBack,
+            commit => Fate::Committed(commit),
+        })
     }
 
     /// Reads all accounts as they were some time ago.
@@ -179,6 +187,13 @@ impl Teller {
                 self.net.sleep(pause).await;
             }
         }
+        if !transaction.writes.is_empty() && self.net.chance(8) {
+            transaction.writes.push(Write {
+                key: format!("{}{ABSENT}", job.keys[0]),
+                action: Action::Lock,
+                seen: start,
+            });
+        }
         let for_update = transaction.writes.iter().map(|write| write.seen).max();
         let plan = Plan {
             start,
@@ -186,6 +201,9 @@ impl Teller {
             writes: transaction.writes.clone(),
             number: self.history.begin(transaction),
         };
+        if is_pessimistic && self.net.chance(4) {
+            self.lose_reservation(&plan).await?;
+        }
         match plan.writes.is_empty() {
             true => {
                 let fate = Fate::Committed(start);
