@@ -66,7 +66,7 @@
 //! | R10 | `I::on_read`: it covers what was committed anywhere, is applied, of the own term, and rests on a round begun since |
 //! | C1 | the checker, over all operations |
 //! | C2 | `L::on_lease`: counted from the round that was echoed; `L::on_send`: whom an echo binds does not vote |
-//! | R11 | liveness after healing |
+//! | R11 | liveness after healing; `placement/checks`: a leader knows where its peers are |
 //! | R12 | `I::on_send`: who hands over has no lease |
 //! | M1 | `I::on_region`, `check_routes`, the tiling at the end |
 //! | M2 | `I::on_region`; at apply K6 in `watched` |
@@ -90,6 +90,7 @@
 //! | K4 | `host/work`: what comes after its deadline is refused at once; the checker |
 //! | K2 | `client::fates` |
 //! | K6 | `watched` |
+//! | X5 | `store/collection`: compactions drop nothing that a replay needs; R4: no decision sees what may be gone |
 //!
 //! # Map
 //!

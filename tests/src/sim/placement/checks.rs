@@ -5,8 +5,8 @@ use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::{pdpb, placement};
 
 use super::super::event::Context;
-use super::Reply;
 use super::member::Member;
+use super::{GROUP, Reply};
 
 impl Member {
     /// A leadership that has begun.
@@ -49,8 +49,22 @@ impl Member {
                 }
             }
         }
+        self.check_peers_are_known()?;
         let state = self.state.read();
         context.invariants.placement.on_routes(&state, self.host.id)
+    }
+
+    /// R11: a leader can speak to each peer of the group, also to one that is being removed.
+    fn check_peers_are_known(&self) -> Result<(), String> {
+        let state = self.host.region(GROUP);
+        let mut peers = state.iter().flat_map(|it| &it.region.peers);
+        match peers.find(|peer| self.host.destination(peer.store).is_none()) {
+            None => Ok(()),
+            Some(peer) => Err(format!(
+                "R11: member {} leads and does not know where peer {} is",
+                self.host.id, peer.id
+            )),
+        }
     }
 
     /// An answer that is about to leave.

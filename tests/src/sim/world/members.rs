@@ -152,6 +152,14 @@ impl World {
             .trace(format_args!("member {leaves} is to leave"));
         let remove = request(Change::Remove(leaves.0));
         self.context.ask(Asker::Operator, leader, 0, remove);
+        // R11: a member may start again between the record of the removal and the change of the group.
+        for member in [leader, leaves] {
+            if self.setup.allows("crash_at_io") && self.context.random.chance(2) {
+                let ios = self.context.random.between(1, 8);
+                let computer = self.host(member).computer();
+                computer.crash_at_io(ios, CrashMode::KeepAll);
+            }
+        }
         true
     }
 
