@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use tinykv_raft::{
     AppendOutcome, Configuration, Entry, EntryId, GroupId, HardState, LogIndex, MessageBody,
     Payload, PeerId, Term, VoteKind,
@@ -88,18 +89,7 @@ impl Durable {
                     hard_state,
                     truncated,
                     ..
-                } => {
-                    let birth = BirthRecord::decode(birth).map_err(|error| {
-                        format!("store {store} writes a birth of group {group} with {error}")
-                    })?;
-                    let kept = Kept {
-                        peer: birth.peer.id,
-                        hard_state: *hard_state,
-                        last: *truncated,
-                        flushed: LogIndex(0),
-                    };
-                    self.kept.insert((store, group), kept);
-                }
+                } => self.on_birth(store, group, birth, *hard_state, *truncated)?,
                 Record::HardState { hard_state, .. } => {
                     self.on_hard_state(store, group, *hard_state)?;
                 }
@@ -134,6 +124,27 @@ impl Durable {
                 Record::Installed { .. } | Record::ForgetTombstone { .. } => {}
             }
         }
+        Ok(())
+    }
+
+    /// A store's log holds a peer from now on.
+    fn on_birth(
+        &mut self,
+        store: StoreId,
+        group: GroupId,
+        birth: &Bytes,
+        hard_state: HardState,
+        last: EntryId,
+    ) -> Result<(), String> {
+        let birth = BirthRecord::decode(birth)
+            .map_err(|error| format!("store {store} has a birth of group {group} with {error}"))?;
+        let kept = Kept {
+            peer: birth.peer.id,
+            hard_state,
+            last,
+            flushed: LogIndex(0),
+        };
+        self.kept.insert((store, group), kept);
         Ok(())
     }
 
@@ -378,6 +389,12 @@ impl Durable {
         for (group, peer) in taken {
             self.kept.remove(&(store, group));
             self.damaged.insert((group, peer));
+        }
+        // A birth may survive a crash without a sync. Recovery has synced it, and the checks hold from now on.
+        for (group, log) in found.groups.iter().filter(|(_, log)| !log.damaged) {
+            if !self.kept.contains_key(&(store, *group)) {
+                self.on_birth(store, *group, &log.birth, log.hard_state, log.last)?;
+            }
         }
         Ok(())
     }
