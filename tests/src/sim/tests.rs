@@ -65,7 +65,7 @@ fn a_cluster_gives_the_same_trace_for_the_same_seed() {
 #[test]
 fn a_batch_of_seeds_is_clean_and_real_work() {
     let mut total = Report::default();
-    for seed in 1_000..1_200 {
+    for seed in 1_000..1_300 {
         let outcome = run(seed, Profile::Quick, false);
         assert_eq!(
             outcome.violation, None,
