@@ -44,8 +44,6 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     };
     RARE.iter()
         .fold(tonic_prost_build::configure(), boxed)
-        // Several hundred bytes, which every answer would carry and copy.
-        .boxed("region_error")
         .bytes(".")
         .message_attribute(
             ".tinykv.explain",

@@ -69,7 +69,7 @@ macro_rules! ask {
             }
 
             fn region_error(response: &mut $response) -> Option<errorpb::Error> {
-                response.region_error.take().map(|error| *error)
+                response.region_error.take()
             }
 
             fn refusal(response: &$response) -> Option<String> {

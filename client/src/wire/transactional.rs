@@ -32,7 +32,7 @@ macro_rules! ask {
             }
 
             fn region_error(response: &mut Self::Response) -> Option<errorpb::Error> {
-                response.region_error.take().map(|error| decode_error(*error))
+                response.region_error.take().map(decode_error)
             }
 
             fn refusal(_response: &Self::Response) -> Option<String> {
@@ -71,7 +71,7 @@ macro_rules! ask_for_backup {
             }
 
             fn region_error(response: &mut Self::Response) -> Option<errorpb::Error> {
-                response.region_error.take().map(|error| decode_error(*error))
+                response.region_error.take().map(decode_error)
             }
 
             fn refusal(response: &Self::Response) -> Option<String> {
@@ -123,7 +123,7 @@ mod tests {
             ..errorpb::Error::default()
         };
         let mut response = kvrpcpb::GetResponse {
-            region_error: Some(Box::new(error)),
+            region_error: Some(error),
             ..kvrpcpb::GetResponse::default()
         };
         let error = kvrpcpb::GetRequest::region_error(&mut response).expect("an error");

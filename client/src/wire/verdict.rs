@@ -31,7 +31,7 @@ mod tests {
 
     fn told(region_error: Option<errorpb::Error>, text: &str) -> Option<Failure> {
         let response = kvrpcpb::RawPutResponse {
-            region_error: region_error.map(Box::new),
+            region_error,
             error: text.to_owned(),
         };
         verdict::<kvrpcpb::RawPutRequest>(response).err()

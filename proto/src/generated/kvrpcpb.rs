@@ -351,10 +351,8 @@ pub struct RawGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -382,10 +380,8 @@ pub struct RawBatchGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// In the order asked; one pair with an error when the request was refused.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -416,10 +412,8 @@ pub struct RawPutRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawPutResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -453,10 +447,8 @@ pub struct RawBatchPutRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchPutResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -481,10 +473,8 @@ pub struct RawDeleteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawDeleteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -509,10 +499,8 @@ pub struct RawBatchDeleteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchDeleteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -554,10 +542,8 @@ pub struct RawScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// The pairs; one with an error when the request was refused.
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<KvPair>,
@@ -589,10 +575,8 @@ pub struct RawDeleteRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawDeleteRangeResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -623,10 +607,8 @@ pub struct RawBatchScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawBatchScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// The pairs.
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<KvPair>,
@@ -648,10 +630,8 @@ pub struct RawGetKeyTtlRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetKeyTtlResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -694,10 +674,8 @@ pub struct RawCasRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCasResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -728,10 +706,8 @@ pub struct RawChecksumRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawChecksumResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -765,10 +741,8 @@ pub struct SplitRegionRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SplitRegionResponse {
     /// Set when the region could not be split.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// The older form of `regions`: the part below the first key.
     #[prost(message, optional, tag = "2")]
     pub left: ::core::option::Option<super::metapb::Region>,
@@ -799,10 +773,8 @@ pub struct GetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why the key could not be read.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -848,10 +820,8 @@ pub struct ScanRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// In the order of the scan; a key that is locked has an error.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -876,10 +846,8 @@ pub struct BatchGetRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchGetResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// In the order asked; a key that is locked has an error.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
@@ -999,10 +967,8 @@ pub mod prewrite_request {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PrewriteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why nothing was locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -1033,10 +999,8 @@ pub struct CommitRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why nothing was committed.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1061,10 +1025,8 @@ pub struct BatchRollbackRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchRollbackResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why the keys were not rolled back.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1089,10 +1051,8 @@ pub struct TxnHeartBeatRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnHeartBeatResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why its life was not prolonged.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1135,10 +1095,8 @@ pub struct CheckTxnStatusRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckTxnStatusResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1175,10 +1133,8 @@ pub struct CheckSecondaryLocksRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckSecondaryLocksResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1247,10 +1203,8 @@ pub struct PessimisticLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PessimisticLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why nothing was locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -1284,10 +1238,8 @@ pub struct PessimisticRollbackRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PessimisticRollbackResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why they are still locked.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<KeyError>,
@@ -1315,10 +1267,8 @@ pub struct ScanLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1349,10 +1299,8 @@ pub struct CleanupRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CleanupResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why there is no answer.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,
@@ -1380,10 +1328,8 @@ pub struct DeleteRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteRangeResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -1408,10 +1354,8 @@ pub struct UnsafeDestroyRangeRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnsafeDestroyRangeResponse {
     /// Never set.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// What went wrong, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -1449,10 +1393,8 @@ pub struct ResolveLockRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ResolveLockResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// Why they are still there.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<KeyError>,

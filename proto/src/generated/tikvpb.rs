@@ -287,10 +287,8 @@ pub struct UnservedRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnservedResponse {
     /// That it is not served, where there is no other field for it: clients take it for an error that passes.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::errorpb::Error>,
     /// That it is not served.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<super::kvrpcpb::KeyError>,

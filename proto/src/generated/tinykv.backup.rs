@@ -157,10 +157,8 @@ pub struct ExportRegionRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportRegionResponse {
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// Absent: the region is in its previous state.
@@ -191,10 +189,8 @@ pub struct RestoreFileRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreFileResponse {
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// The first key that is left; empty: none.

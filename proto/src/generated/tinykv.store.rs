@@ -29,10 +29,8 @@ pub struct RawWriteRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawWriteResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -55,10 +53,8 @@ pub struct RawLockingRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawLockingResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -83,10 +79,8 @@ pub struct RawTransactRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawTransactResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -114,10 +108,8 @@ pub struct RawIncrementRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawIncrementResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -149,10 +141,8 @@ pub struct RawAppendRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawAppendResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -192,10 +182,8 @@ pub struct RawPutIfRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawPutIfResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -220,10 +208,8 @@ pub struct RawRemoveRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawRemoveResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -251,10 +237,8 @@ pub struct RawExpireRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawExpireResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -282,10 +266,8 @@ pub struct RawGetExpiryRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetExpiryResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
@@ -316,10 +298,8 @@ pub struct RawCountRequest {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCountResponse {
     /// Set when the region could not serve the request.
-    #[prost(message, optional, boxed, tag = "1")]
-    pub region_error: ::core::option::Option<
-        ::prost::alloc::boxed::Box<super::super::errorpb::Error>,
-    >,
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     /// What was refused, for people; empty when all is well.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,

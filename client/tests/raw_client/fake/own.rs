@@ -209,7 +209,7 @@ impl Store for Node {
 /// What a decided update puts into its answer: the result, the conflict, and any failure.
 fn decided<T>(
     served: Result<Result<T, Conflict>, Failure>,
-) -> (Option<T>, i32, Option<Box<errorpb::Error>>, String) {
+) -> (Option<T>, i32, Option<errorpb::Error>, String) {
     let (done, region_error, error) = fields(served);
     match done {
         Some(Err(conflict)) => (None, conflict.into(), region_error, "conflict".to_owned()),

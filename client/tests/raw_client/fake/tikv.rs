@@ -199,12 +199,10 @@ fn not_leader(region_id: u64, leader: Option<metapb::Peer>) -> Failure {
 }
 
 /// Failure as the two fields most responses have for it.
-pub(super) fn fields<T>(
-    served: Result<T, Failure>,
-) -> (Option<T>, Option<Box<errorpb::Error>>, String) {
+pub(super) fn fields<T>(served: Result<T, Failure>) -> (Option<T>, Option<errorpb::Error>, String) {
     match served {
         Ok(done) => (Some(done), None, String::new()),
-        Err(Failure::Region(error)) => (None, Some(error), String::new()),
+        Err(Failure::Region(error)) => (None, Some(*error), String::new()),
         Err(Failure::Text(text)) => (None, None, text.to_owned()),
     }
 }

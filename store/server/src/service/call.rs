@@ -334,9 +334,7 @@ told_in_a_list!(
 );
 
 /// What the client shows to its user, or a region error that it acts on.
-fn refused(
-    Told { region_error, text }: Told,
-) -> (Option<pb::KeyError>, Option<Box<errorpb::Error>>) {
+fn refused(Told { region_error, text }: Told) -> (Option<pb::KeyError>, Option<errorpb::Error>) {
     match text.is_empty() {
         true => (None, region_error),
         false => {

@@ -122,7 +122,7 @@ impl From<Refused> for Failed {
 
 /// How a failure is told where the response has a text beside the region error.
 pub struct Told {
-    region_error: Option<Box<errorpb::Error>>,
+    region_error: Option<errorpb::Error>,
     text: String,
 }
 
@@ -158,7 +158,7 @@ impl Failed {
         match self {
             Failed::Region(error) => Ok(Told {
                 text: convert::text(&error),
-                region_error: Some(Box::new(convert::error_to_proto(&error, asker))),
+                region_error: Some(convert::error_to_proto(&error, asker)),
             }),
             Failed::Refused(refused) => Ok(Told {
                 region_error: None,

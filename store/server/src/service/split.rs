@@ -22,7 +22,7 @@ impl Calls {
         let target = convert::target(context);
         let asker = convert::space(context).unwrap_or(Space::Plain).asker();
         let told = |error| pb::SplitRegionResponse {
-            region_error: Some(Box::new(error)),
+            region_error: Some(error),
             ..pb::SplitRegionResponse::default()
         };
         if let Err(error) = self.check_here(&target) {

@@ -89,7 +89,7 @@ impl Running {
         };
         let answer = self.client.clone().raw_get(request).await;
         let answer = answer.expect("answered").into_inner();
-        *answer.region_error.expect("a region error")
+        answer.region_error.expect("a region error")
     }
 }
 

@@ -98,10 +98,10 @@ impl Calls {
                 });
             }
             C::Response::from(Told {
-                region_error: Some(Box::new(errorpb::Error {
+                region_error: Some(errorpb::Error {
                     message: status.message().to_owned(),
                     ..errorpb::Error::default()
-                })),
+                }),
                 text: String::new(),
             })
         })
@@ -143,10 +143,10 @@ fn unserved(asked: &Asked) -> Option<Answer> {
         Asked::Flush(_) => Answer::Flush(error),
         Asked::BufferBatchGet(_) => Answer::BufferBatchGet(pairs()),
         Asked::GetHealthFeedback(_) => Answer::GetHealthFeedback(pb::UnservedResponse {
-            region_error: Some(Box::new(errorpb::Error {
+            region_error: Some(errorpb::Error {
                 message: UNSERVED.to_owned(),
                 ..errorpb::Error::default()
-            })),
+            }),
             error: None,
         }),
         Asked::BroadcastTxnStatus(_) => Answer::BroadcastTxnStatus(error),
