@@ -28,7 +28,7 @@ pub(crate) use hints::SEARCHES;
 /// sixteen million.
 const HEIGHT_MAX: usize = 12;
 
-/// Entries of a bucket that a lookup tries before it searches the list, which misses the cache about twice as often.
+/// Entries of a bucket that a lookup tries before it searches the list. The versions of a hot key make long chains.
 const CHAIN_STEPS_MAX: usize = 6;
 
 /// See the module.
