@@ -16,6 +16,9 @@ use crate::{Compression, FilterKind, LsmError, LsmOptions};
 
 /// Bytes collected before they are handed to the file.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Bytes that are synced together. A sync of the log waits for all that the disk was given before it, so that must
+/// not be a whole table.
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// How a table is laid out.
 #[derive(Clone, Copy, Debug)]
@@ -288,7 +291,10 @@ impl TableWriter {
             return Ok(());
         };
         file.write_at(&self.buffer, self.buffer_offset)?;
-        self.buffer_offset += self.buffer.len() as u64;
+        if self.offset() / SYNC_BYTES > self.buffer_offset / SYNC_BYTES {
+            file.sync_data().map_err(LsmError::from_sync)?;
+        }
+        self.buffer_offset = self.offset();
         self.buffer.clear();
         Ok(())
     }
