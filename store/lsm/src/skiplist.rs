@@ -294,6 +294,22 @@ impl Iter {
         self.at.inspect(|at| at.prefetch_next(0));
     }
 
+    /// Goes behind the older versions of the key it stands on. The upper levels lead over most of them.
+    pub(crate) fn next_key(&mut self) {
+        let Some(mut at) = self.at else { return };
+        let user = key::user(at.key());
+        let is_version = |next: &Place| key::user(next.key()) == user;
+        let mut levels = HEIGHT_MAX;
+        while let Some(level) = levels.min(at.height()).checked_sub(1) {
+            match at.next(level).filter(is_version) {
+                Some(version) => at = version,
+                None => levels = level,
+            }
+        }
+        self.at = Some(at);
+        self.next();
+    }
+
     pub(crate) fn prev(&mut self) {
         self.at = self.at.and_then(Place::previous);
         self.at.inspect(|at| at.prefetch_previous());

@@ -65,10 +65,18 @@ impl Merge {
 
     /// One entry on in the direction it looks.
     pub(crate) fn step(&mut self) -> Result<(), LsmError> {
+        self.move_top(if self.forward { Step::Next } else { Step::Prev })
+    }
+
+    /// One entry forward, or over several older versions of the key it stands on.
+    pub(crate) fn step_over_versions(&mut self) -> Result<(), LsmError> {
+        self.move_top(Step::OverVersions)
+    }
+
+    fn move_top(&mut self, step: Step<'_>) -> Result<(), LsmError> {
         let Some(&top) = self.heap.first() else {
             return Ok(());
         };
-        let step = if self.forward { Step::Next } else { Step::Prev };
         if let Err(error) = self.sources[top].apply(step) {
             self.heap.clear();
             return Err(error);

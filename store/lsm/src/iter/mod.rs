@@ -204,9 +204,13 @@ impl Iter {
         let mut steps = 0;
         while self.merge.valid() && key::user(self.merge.key()) == self.key {
             steps += 1;
-            match steps == VERSIONS_STEPPED_MAX && self.losses.is_none() {
-                true => self.merge.seek(&key::encode(&self.key, 0, Kind::Delete))?,
-                false => self.merge.step()?,
+            match steps {
+                // Most keys have one version.
+                1 => self.merge.step()?,
+                VERSIONS_STEPPED_MAX if self.losses.is_none() => {
+                    self.merge.seek(&key::encode(&self.key, 0, Kind::Delete))?;
+                }
+                _ => self.merge.step_over_versions()?,
             }
         }
         Ok(())

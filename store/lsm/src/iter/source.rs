@@ -50,7 +50,7 @@ impl Source {
             Source::Table(iter) => match step {
                 Step::First => iter.first(),
                 Step::Last => iter.last(),
-                Step::Next => iter.next(),
+                Step::Next | Step::OverVersions => iter.next(),
                 Step::Prev => iter.prev(),
                 Step::Seek(target) => iter.seek(target),
                 Step::SeekBefore(target) => iter.seek_before(target),
@@ -60,6 +60,7 @@ impl Source {
                     Step::First => iter.first(),
                     Step::Last => iter.last(),
                     Step::Next => iter.next(),
+                    Step::OverVersions => iter.next_key(),
                     Step::Prev => iter.prev(),
                     Step::Seek(target) => iter.seek(target),
                     Step::SeekBefore(target) => iter.seek_before(target),
@@ -76,6 +77,8 @@ pub(crate) enum Step<'a> {
     First,
     Last,
     Next,
+    /// To the next entry, or over older versions of the same key where that is quick.
+    OverVersions,
     Prev,
     /// To the first entry at or after the internal key.
     Seek(&'a [u8]),
@@ -152,7 +155,7 @@ impl LevelIter {
                 self.table.as_mut().map_or(Ok(()), TableIter::last)?;
                 self.skip_backward()
             }
-            Step::Next => {
+            Step::Next | Step::OverVersions => {
                 self.table.as_mut().map_or(Ok(()), TableIter::next)?;
                 self.skip_forward()
             }

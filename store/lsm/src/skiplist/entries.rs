@@ -94,8 +94,13 @@ impl Place {
         unsafe { &*link.cast::<AtomicPtr<Node>>() }
     }
 
+    /// The levels that the entry is on.
+    pub(super) fn height(self) -> usize {
+        self.node().height()
+    }
+
     fn links_bytes(self) -> usize {
-        self.node().height() * size_of::<usize>()
+        self.height() * size_of::<usize>()
     }
 
     /// The next entry of a level.

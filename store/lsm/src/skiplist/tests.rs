@@ -87,6 +87,13 @@ proptest! {
         let before = split.checked_sub(1).and_then(|at| expected.get(at));
         prop_assert_eq!(iter.valid().then(|| read(&iter)), before.cloned());
 
+        for (at, (internal, _)) in expected.iter().enumerate() {
+            iter.seek(internal);
+            iter.next_key();
+            let next = expected[at..].iter().find(|(other, _)| key::user(other) != key::user(internal));
+            prop_assert_eq!(iter.valid().then(|| read(&iter)), next.cloned());
+        }
+
         // Many entries share a bucket here, so chains are walked to their end and given up.
         for (user, _) in &entries {
             let newest = model.range((user.clone(), std::cmp::Reverse(sequence))..).next();
