@@ -74,6 +74,7 @@ mod reserve;
 mod shard_map;
 mod shard_thread;
 mod shards;
+mod spare_segment;
 mod throttle;
 mod waiters;
 mod wal_queue;

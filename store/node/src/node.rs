@@ -27,6 +27,7 @@ use crate::options::NodeOptions;
 use crate::pool::Pool;
 use crate::shard_thread::{HibernationCount, ShardThread};
 use crate::shards::Shards;
+use crate::spare_segment::SpareSegment;
 use crate::spawn::{Fatal, Tasks, Threads};
 use crate::storage::{Found, Storage};
 use crate::throttle::Throttle;
@@ -413,6 +414,7 @@ impl<S: StateMachine> Common<S> {
             env: Arc::clone(&self.env),
             files,
             pool: self.pool.clone(),
+            spare: SpareSegment::default(),
             fatal_errors: self.fatal_errors.clone(),
             metrics: self.metrics.clone(),
             postponed: None,

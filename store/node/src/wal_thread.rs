@@ -18,6 +18,7 @@ use tinykv_wal::{Batch, Record, Wal, WalError};
 use crate::fatal_errors::FatalErrors;
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;
+use crate::spare_segment::SpareSegment;
 use crate::throttle::Throttle;
 use crate::transport::Transport;
 use crate::transport::snapshot::SnapshotFiles;
@@ -43,6 +44,7 @@ pub(crate) struct WalThread {
     pub(crate) env: Arc<dyn Env>,
     pub(crate) files: SnapshotFiles,
     pub(crate) pool: Pool,
+    pub(crate) spare: SpareSegment,
     pub(crate) fatal_errors: FatalErrors,
     pub(crate) metrics: NodeMetrics,
     /// What kept the last maintenance from doing everything.
@@ -212,6 +214,10 @@ impl WalThread {
 
     /// Recycles what is not needed any more; a log that is too long has the engine flush.
     fn maintain(&mut self) -> Result<Found, Stopped> {
+        // Where space is short, the log fills its segment itself: two files could each get half of what is left.
+        if self.spare.take_back(&mut self.wal).is_ok() && self.throttle.has_space() {
+            self.spare.give_out(&mut self.wal, &self.pool);
+        }
         match self.engine.maintain(&mut self.wal) {
             Ok(maintenance) => {
                 let found = match maintenance == Maintenance::default() {

@@ -33,14 +33,14 @@ pub(crate) struct Spare {
 }
 
 impl Spare {
-    /// Fills the next part with zeros.
-    fn fill(&mut self, segment_bytes: u32) -> io::Result<()> {
+    /// Fills the next so many bytes with zeros.
+    fn fill(&mut self, bytes: u32, segment_bytes: u32) -> io::Result<()> {
         if self.filled == 0 {
             // Also a new file: one that grows as it is filled gets as much again reserved beyond
             // its end by xfs, and keeps that when the power fails.
             self.file.set_len(u64::from(segment_bytes))?;
         }
-        let end = (self.filled + FILL_BYTES).min(segment_bytes);
+        let end = (self.filled + bytes).min(segment_bytes);
         let len = (end - self.filled) as usize;
         self.file.write_zeros(len, u64::from(self.filled))?;
         self.file.sync_data()?;
@@ -60,7 +60,7 @@ impl SpareFile {
     /// Fills it with zeros, durably. After an error the next one who fills it goes on where this ended.
     pub fn fill(&mut self) -> io::Result<()> {
         while self.spare.filled < self.segment_bytes {
-            self.spare.fill(self.segment_bytes)?;
+            self.spare.fill(FILL_BESIDE_BYTES, self.segment_bytes)?;
         }
         Ok(())
     }
@@ -85,6 +85,8 @@ pub(crate) struct Pool {
 
 /// Bytes that are filled (and synced) in one step.
 const FILL_BYTES: u32 = 4 << 20;
+/// The same beside a log that goes on: its syncs wait at the disk for one step.
+const FILL_BESIDE_BYTES: u32 = 1 << 20;
 const IDENTITY: &str = "FORMAT";
 const IDENTITY_NEW: &str = "FORMAT.new";
 const MARKER: &str = "FSYNC_FAILED";
@@ -150,7 +152,7 @@ impl Pool {
     /// is, the step is taken again from its start: the file holds nothing but zeros.
     pub(crate) fn prepare(&mut self) -> io::Result<()> {
         let at = self.unready()?;
-        let filled = self.spare[at].fill(self.segment_bytes);
+        let filled = self.spare[at].fill(FILL_BYTES, self.segment_bytes);
         self.spare.sort_by_key(|spare| spare.filled);
         filled
     }
