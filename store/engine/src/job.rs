@@ -39,7 +39,7 @@ impl Job {
         self.run_paced(|_| ())
     }
 
-    /// As [`Job::run`], but a compaction says again and again how long to pause; see
+    /// As [`Job::run`], but it says again and again how long to pause; see
     /// [`tinykv_lsm::Job::run_paced`].
     ///
     /// # Panics

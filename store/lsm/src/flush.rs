@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -15,6 +16,7 @@ use crate::compaction::Busy;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
 use crate::memtable::Memtable;
+use crate::pace::{self, Pace};
 use crate::range::KeyRange;
 use crate::reclaim;
 use crate::table::{Fetch, TableSettings};
@@ -34,7 +36,11 @@ pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId,
 
 /// Flushes the memtables, which are the oldest there are, oldest first, into one table. Tables that
 /// their range deletes cover whole leave with the same edit.
-pub(crate) fn run(inner: &Arc<Inner>, memtables: &[Arc<Memtable>]) -> Result<JobReport, LsmError> {
+pub(crate) fn run(
+    inner: &Arc<Inner>,
+    memtables: &[Arc<Memtable>],
+    pause: &mut dyn FnMut(Duration),
+) -> Result<JobReport, LsmError> {
     let fragments: Vec<Arc<Fragments>> = memtables.iter().map(|m| m.fragments()).collect();
     let tombstones = Fragments::merge(fragments.iter().map(Arc::as_ref), u64::MAX);
     let covered = reclaim::claim_covered(inner, &tombstones);
@@ -71,7 +77,12 @@ pub(crate) fn run(inner: &Arc<Inner>, memtables: &[Arc<Memtable>]) -> Result<Job
         end: None,
     };
     let mut merge = Merge::new(sources);
-    let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut |_| ())?;
+    let pace = Pace::default();
+    let mut wrote = |bytes| {
+        let rate = pace::flush_rate(&inner.state(), &inner.options);
+        pause(pace.wrote(bytes, rate, inner.context.env.now()));
+    };
+    let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
     if !whole.is_empty() {
         let written = whole
             .iter()

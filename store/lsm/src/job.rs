@@ -318,7 +318,7 @@ impl Job {
         advances.collect()
     }
 
-    /// As [`Job::run`], but a compaction says again and again how long to pause, so that it writes
+    /// As [`Job::run`], but it says again and again how long to pause, so that it writes
     /// no faster than it has to (`compaction_bytes_per_second_min` of the options). Pauses are a
     /// second at most, and zero where there is no limit; nothing is locked meanwhile, so whoever has
     /// one thread for everything runs the flush that has become due.
@@ -344,7 +344,7 @@ impl Job {
             inner.settle()?;
         }
         let done = match self.work {
-            Work::Flush { memtables, _claim } => flush::run(&inner, &memtables),
+            Work::Flush { memtables, _claim } => flush::run(&inner, &memtables, pause),
             Work::Compaction { compaction, _seat } => {
                 let done = compaction.run(&inner, pause);
                 if done.as_ref().is_err_and(LsmError::is_disk_full) {

@@ -25,7 +25,7 @@
 //!
 //! There are none here. [`Lsm::plan`] hands out [`Job`]s, which any thread runs: a flush, compactions
 //! of disjoint inputs, and parts of a large compaction that several threads share. Nothing sleeps
-//! here either: [`Job::run_paced`] says how long to pause, so that compactions write no faster than
+//! here either: [`Job::run_paced`] says how long to pause, so that jobs write no faster than
 //! what waits for them asks. Whoever runs jobs waits for the next one at [`Lsm::changes`].
 
 mod batch;

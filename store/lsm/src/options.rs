@@ -74,8 +74,8 @@ pub struct LsmOptions {
     /// Compactions and parts of compactions that may run at once.
     pub compactions_max: usize,
     /// Bytes a second that compactions write, all together, while nothing is urgent; the limit rises
-    /// with what waits and is gone where back-pressure begins. 0: no limit. It binds jobs that are
-    /// run by [`Job::run_paced`](crate::Job::run_paced).
+    /// with what waits and is gone where back-pressure begins. 0: no limit. A flush beside writes
+    /// begins at the same rate. It binds jobs that are run by [`Job::run_paced`](crate::Job::run_paced).
     pub compaction_bytes_per_second_min: u64,
     /// Parts a large compaction is cut into, for several threads to work on.
     pub compaction_parts_max: usize,

@@ -1,6 +1,6 @@
-//! How fast compactions may write: a token bucket whose rate follows what waits to be compacted.
+//! How fast compactions and flushes may write: a token bucket whose rate follows what waits for them.
 //!
-//! A compaction that runs as fast as it can makes every fsync beside it slow, and mostly nobody
+//! A job that runs as fast as it can makes every fsync beside it slow, and mostly nobody
 //! waits for it. So it writes at a low rate while little waits and faster the nearer back-pressure
 //! comes; where that would begin there is no limit. Nothing sleeps here: whoever runs a job is told
 //! how long to pause.
@@ -11,6 +11,7 @@ use tinykv_sync::Mutex;
 
 use crate::LsmOptions;
 use crate::compaction::debt_bytes;
+use crate::snapshot::SuperVersion;
 use crate::version::Version;
 
 /// Unused time up to this long may be made up for.
@@ -19,7 +20,7 @@ const BURST: Duration = Duration::from_millis(100);
 /// does not pause shall not make others pay for it.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Shared by all compactions of a tree.
+/// All compactions of a tree share one; a flush has its own.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     /// The time up to which what was written so far takes at the rates it was written at.
@@ -48,6 +49,15 @@ pub(crate) fn rate(version: &Version, options: &LsmOptions) -> Option<f64> {
     let files = version.level(0).len() as f64 / options.l0_slowdown_files as f64;
     let debt = debt_bytes(version, options) as f64 / options.debt_slowdown_bytes.max(1) as f64;
     rate_at(files.max(debt), least)
+}
+
+/// The same for a flush. It has time while writes fill the first half of the next memtable. Without writes there is
+/// nobody to spare.
+pub(crate) fn flush_rate(state: &SuperVersion, options: &LsmOptions) -> Option<f64> {
+    let has_time = state.active.has_data() && state.immutables.len() == 1;
+    let filled = state.active.bytes() as f64 / options.memtable_bytes_max as f64;
+    let least = options.compaction_bytes_per_second_min as f64;
+    rate_at(2.0 * filled, least).filter(|_| has_time)
 }
 
 /// `urgency` is 1 where back-pressure begins.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tinykv_engine::{Engine, EngineError, Job};
 use tinykv_env::Env;
-use tinykv_lsm::Changes;
+use tinykv_lsm::{Changes, JobKind};
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, StateMachine};
 
@@ -189,8 +189,8 @@ fn run(
     let kind = job.kind();
     let begun = parts.env.now();
     let report = job.run_paced(|pause| {
-        // Of brief work there is little, and somebody waits for it.
-        if !pause.is_zero() && duty == Duty::Anything {
+        // A merge of small tables is soon over, and a flush may wait for it.
+        if !pause.is_zero() && (duty == Duty::Anything || kind == JobKind::Flush) {
             shutdown.wait(pause);
         }
     })?;

@@ -51,6 +51,8 @@ use crate::service::{self, Calls};
 use crate::splitting::Splitter;
 use crate::splitting::sizes::Sizes;
 
+/// Bytes a second that flushes and compactions write while nothing is urgent.
+const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
 /// How long requests that are being answered may take when the store ends.
 const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long the last words to placement may take.
@@ -351,6 +353,10 @@ fn announce(identity: &Identity, address: SocketAddr) {
 fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOptions {
     let mut options = expiry::engine_options(expiry);
     options.lsm.open_tables_max = descriptors::shares().tables;
+    // Flushes and compactions that nobody waits for leave most of each processor to requests.
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let rate = &mut options.lsm.compaction_bytes_per_second_min;
+    *rate = (*rate).min(processors as u64 * UNHURRIED_BYTES_PER_PROCESSOR);
     shares.limit_engine(&mut options);
     options
 }

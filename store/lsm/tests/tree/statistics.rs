@@ -165,6 +165,40 @@ fn a_paced_compaction_keeps_its_rate() {
     }
 }
 
+/// A flush takes its time beside writes, and none without them or when they fill the next memtable.
+#[test]
+fn a_paced_flush_hurries_unless_writes_leave_it_time() {
+    for (later_writes, has_time) in [(0, false), (1, true), (1200, false)] {
+        let env = SimEnv::new(1);
+        let options = LsmOptions {
+            memtable_bytes_max: 2 << 20,
+            compaction_bytes_per_second_min: 1 << 20,
+            ..LsmOptions::default()
+        };
+        let lsm = Lsm::open(env.shared(), Path::new("/tree"), options).expect("open");
+        let mut keys = (0..).map(|number| format!("k{number:04}"));
+        let mut write = || put(&lsm, &keys.next().expect("they go on"), &[1; 1000]);
+        let job = loop {
+            write();
+            if let Some(job) = lsm.plan() {
+                break job;
+            }
+        };
+        (0..later_writes).for_each(|_| write());
+        let mut paused = Duration::ZERO;
+        let report = job.run_paced(|time| {
+            paused += time;
+            env.advance(time);
+        });
+        assert!(report.expect("flush").bytes_written > 0);
+        let expected = match has_time {
+            true => Duration::from_secs(1)..Duration::from_secs(2),
+            false => Duration::ZERO..Duration::from_nanos(1),
+        };
+        assert!(expected.contains(&paused), "{later_writes}: {paused:?}");
+    }
+}
+
 /// Whoever has one thread for everything flushes in the middle of a compaction, in a hurry too.
 #[test]
 fn a_pause_is_time_for_a_flush() {
