@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use serde_json::Value;
 use tinykv_client::{Options, RawClient, TransactionClient, TransactionOptions};
 use tinykv_tests::cluster::operator::split_often;
@@ -22,44 +22,74 @@ struct Args {
     /// Pairs of each kind; medians are told
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
+    /// Measure this alone
+    #[arg(long, value_enum)]
+    only: Option<Part>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Transactions,
+    RegionsAndConnections,
+    Values,
+    Steadiness,
 }
 
 fn main() -> ExitCode {
     program::run(async {
-        Box::pin(run(Args::parse().rounds))
+        Box::pin(run(Args::parse()))
             .await
             .map_err(|error| error.to_string())
     })
 }
 
-async fn run(rounds: u8) -> Outcome<()> {
-    let pair = |name: &str, runs: [(&Cluster, &str); 2]| {
-        let rates = |_| runs.map(|(cluster, work)| rate(&bench(cluster, work, 3)));
-        let mut pairs: Vec<_> = (0..rounds).map(rates).collect();
-        pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
-        let [base, other] = pairs[pairs.len() / 2];
-        println!("{name}: {:.2} {pairs:.0?}", other / base);
-    };
+async fn run(args: Args) -> Outcome<()> {
+    let is_wanted = |part: &&Part| args.only.is_none_or(|only| only == **part);
+    for part in Part::value_variants().iter().filter(is_wanted) {
+        match part {
+            Part::Transactions => transactions(args.rounds).await?,
+            Part::RegionsAndConnections => regions_and_connections(args.rounds).await?,
+            Part::Values => values().await?,
+            Part::Steadiness => steadiness().await?,
+        }
+    }
+    Ok(())
+}
+
+async fn transactions(rounds: u8) -> Outcome<()> {
     pair(
         "one-phase commits / puts",
+        rounds,
         [(&start(1).await?, "put"), (&start(1).await?, "txn")],
     );
-    let [put, timestamp, commit] = Box::pin(single_calls(&start(1).await?)).await?;
-    println!(
-        "one caller, p50: put {put:.0?}, timestamp {timestamp:.0?}, one-phase commit {commit:.0?}"
-    );
+    for _ in 0..rounds {
+        let [put, timestamp, commit] = Box::pin(single_calls(&start(1).await?)).await?;
+        println!(
+            "one caller, p50: put {put:.0?}, timestamp {timestamp:.0?}, one-phase commit {commit:.0?}"
+        );
+    }
+    Ok(())
+}
+
+async fn regions_and_connections(rounds: u8) -> Outcome<()> {
     for work in ["put", "get"] {
         let one = start(1).await?;
         pair(
             &format!("{work}, 1,000 regions / 1"),
+            rounds,
             [(&one, work), (&start(1_000).await?, work)],
         );
         let [few, many] = [1, 1_000].map(|it| format!("{work} --callers 1000 --connections {it}"));
         pair(
             &format!("{work}, 1,000 connections / 1"),
+            rounds,
             [(&one, &few), (&one, &many)],
         );
     }
+    Ok(())
+}
+
+async fn values() -> Outcome<()> {
     for (work, bytes, values) in [
         ("batch-put", 100, 50),
         ("put", 10 << 10, 1),
@@ -76,14 +106,30 @@ async fn run(rounds: u8) -> Outcome<()> {
             "{work} of {bytes} bytes: three replicas take {written:.0} MiB/s, the disk {disk:.0}"
         );
     }
+    Ok(())
+}
+
+/// The highest rate is that of a cluster whose regions have split: with a leader on each store, batches are smaller
+/// and the rate is lower than with the one region of an empty cluster.
+async fn steadiness() -> Outcome<()> {
     let (cluster, work) = (start(1).await?, "put --keys 10000000");
-    let highest = rate(&bench(&cluster, work, 20));
+    let [empty, highest] = [90, 20].map(|seconds| rate(&bench(&cluster, work, seconds)));
+    println!("{empty:.0} puts a second into an empty cluster, then {highest:.0}");
     let report = bench(&cluster, &format!("{work} --rate {:.0}", 0.7 * highest), 90);
     println!(
         "at 70 % of {highest:.0} puts a second: {}, errors {}",
         report["latencies"], report["errors"]
     );
     Ok(())
+}
+
+/// Prints the median ratio of the second run's rate to the first one's, and all rates.
+fn pair(name: &str, rounds: u8, runs: [(&Cluster, &str); 2]) {
+    let rates = |_| runs.map(|(cluster, work)| rate(&bench(cluster, work, 3)));
+    let mut pairs: Vec<_> = (0..rounds).map(rates).collect();
+    pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
+    let [base, other] = pairs[pairs.len() / 2];
+    println!("{name}: {:.2} {pairs:.0?}", other / base);
 }
 
 /// A cluster in which the keys of `bench` lie in so many regions.
