@@ -19,7 +19,7 @@ impl SpareSegment {
             let (give_back, filling) = oneshot::channel();
             self.0 = Some(filling);
             pool.push(Box::new(move || {
-                let filled = file.fill();
+                let filled = file.fill_gently();
                 // The log may have been closed meanwhile.
                 let _unwanted = give_back.send((file, filled));
             }));

@@ -59,8 +59,17 @@ pub struct SpareFile {
 impl SpareFile {
     /// Fills it with zeros, durably. After an error the next one who fills it goes on where this ended.
     pub fn fill(&mut self) -> io::Result<()> {
+        self.fill_by(FILL_BYTES)
+    }
+
+    /// The same in short steps. More syncs of the log meet one, and each waits less.
+    pub fn fill_gently(&mut self) -> io::Result<()> {
+        self.fill_by(GENTLE_FILL_BYTES)
+    }
+
+    fn fill_by(&mut self, step_bytes: u32) -> io::Result<()> {
         while self.spare.filled < self.segment_bytes {
-            self.spare.fill(FILL_BESIDE_BYTES, self.segment_bytes)?;
+            self.spare.fill(step_bytes, self.segment_bytes)?;
         }
         Ok(())
     }
@@ -85,8 +94,8 @@ pub(crate) struct Pool {
 
 /// Bytes that are filled (and synced) in one step.
 const FILL_BYTES: u32 = 4 << 20;
-/// The same beside a log that goes on: its syncs wait at the disk for one step.
-const FILL_BESIDE_BYTES: u32 = 1 << 20;
+/// The same for [`SpareFile::fill_gently`].
+const GENTLE_FILL_BYTES: u32 = 1 << 20;
 const IDENTITY: &str = "FORMAT";
 const IDENTITY_NEW: &str = "FORMAT.new";
 const MARKER: &str = "FSYNC_FAILED";
