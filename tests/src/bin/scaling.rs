@@ -63,9 +63,10 @@ async fn transactions(rounds: u8) -> Outcome<()> {
         [(&start(1).await?, "put"), (&start(1).await?, "txn")],
     );
     for _ in 0..rounds {
-        let [put, timestamp, commit] = Box::pin(single_calls(&start(1).await?)).await?;
+        let times = Box::pin(single_calls(&start(1).await?)).await?;
+        let [put, timestamp, commit] = times.map(|time| time.as_micros());
         println!(
-            "one caller, p50: put {put:.0?}, timestamp {timestamp:.0?}, one-phase commit {commit:.0?}"
+            "one caller, p50: put {put} µs, timestamp {timestamp} µs, one-phase commit {commit} µs"
         );
     }
     Ok(())
