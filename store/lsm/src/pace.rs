@@ -1,7 +1,7 @@
 //! How fast compactions and flushes may write: a token bucket whose rate follows what waits for them.
 //!
-//! A job that runs as fast as it can makes every fsync beside it slow, and mostly nobody
-//! waits for it. So it writes at a low rate while little waits and faster the nearer back-pressure
+//! A job that runs as fast as it can makes every fsync beside it slow, and most jobs are not
+//! urgent. So it writes at a low rate while little waits and faster the nearer back-pressure
 //! comes; where that would begin there is no limit. Nothing sleeps here: whoever runs a job is told
 //! how long to pause.
 
@@ -51,8 +51,8 @@ pub(crate) fn rate(version: &Version, options: &LsmOptions) -> Option<f64> {
     rate_at(files.max(debt), least)
 }
 
-/// The same for a flush. It has time while writes fill the first half of the next memtable. Without writes there is
-/// nobody to spare.
+/// The same for a flush. It has time while writes fill the first half of the next memtable. Without writes it runs
+/// at full speed.
 pub(crate) fn flush_rate(state: &SuperVersion, options: &LsmOptions) -> Option<f64> {
     let has_time = state.active.has_data() && state.immutables.len() == 1;
     let filled = state.active.bytes() as f64 / options.memtable_bytes_max as f64;

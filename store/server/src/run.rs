@@ -353,7 +353,7 @@ fn announce(identity: &Identity, address: SocketAddr) {
 fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOptions {
     let mut options = expiry::engine_options(expiry);
     options.lsm.open_tables_max = descriptors::shares().tables;
-    // Flushes and compactions that nobody waits for leave most of each processor to requests.
+    // Flushes and compactions that are not urgent leave most of each processor to requests.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let rate = &mut options.lsm.compaction_bytes_per_second_min;
     *rate = (*rate).min(processors as u64 * UNHURRIED_BYTES_PER_PROCESSOR);
