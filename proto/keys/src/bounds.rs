@@ -75,7 +75,8 @@ impl<'a> Bounds<'a> {
 
     /// Whether any other key belongs here, given as the user key: its encoding is looked for.
     pub fn contains_encoded(&self, user_key: &[u8]) -> bool {
-        self.contains(&memcomparable::encode(user_key))
+        let is_below = |bound| memcomparable::compare(user_key, bound).is_lt();
+        !is_below(self.start) && (self.end.is_empty() || is_below(self.end))
     }
 
     /// Whether a key belongs here that is given as an asker of this kind gives it to placement:

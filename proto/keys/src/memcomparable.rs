@@ -5,6 +5,8 @@
 //! minus the number of padding bytes. So an encoding is `9 * (n / 8 + 1)` bytes long, and no
 //! encoding is a prefix of another one.
 
+use std::cmp::Ordering;
+
 /// Bytes of a key in one group.
 const GROUP: usize = 8;
 
@@ -36,7 +38,21 @@ pub fn encode_into(key: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(group);
         out.push(FULL);
     }
-    push_last_group(last, out);
+    out.extend_from_slice(&last_group(last));
+}
+
+/// How the encoding of a key compares with some bytes. It stops at the first group that differs.
+pub fn compare(key: &[u8], mut bytes: &[u8]) -> Ordering {
+    let (groups, last) = key.as_chunks::<GROUP>();
+    for group in groups {
+        let mut encoded = [FULL; ENCODED_GROUP];
+        encoded[..GROUP].copy_from_slice(group);
+        match bytes.split_first_chunk() {
+            Some((first, rest)) if *first == encoded => bytes = rest,
+            _ => return encoded[..].cmp(bytes),
+        }
+    }
+    last_group(last)[..].cmp(bytes)
 }
 
 /// Decodes an encoding; `None` if the bytes are not exactly the encoding of some key.
@@ -83,18 +99,18 @@ pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
         above.extend_from_slice(&group);
         above.push(marker);
         if marker == FULL {
-            push_last_group(&[], &mut above);
+            above.extend_from_slice(&last_group(&[]));
         }
         return above;
     }
 }
 
-/// Appends the last group of an encoding; `last` has at most 7 bytes.
-fn push_last_group(last: &[u8], out: &mut Vec<u8>) {
-    let mut group = [0; GROUP];
+/// The last group of an encoding; `last` has at most 7 bytes.
+fn last_group(last: &[u8]) -> [u8; ENCODED_GROUP] {
+    let mut group = [0; ENCODED_GROUP];
     group[..last.len()].copy_from_slice(last);
-    out.extend_from_slice(&group);
-    out.push(EMPTY + last.len() as u8);
+    group[GROUP] = EMPTY + last.len() as u8;
+    group
 }
 
 /// How many bytes at the end of a group are zero.

@@ -98,6 +98,15 @@ proptest! {
     }
 
     #[test]
+    fn a_key_compares_as_its_encoding(key in dense_bytes(), shared in 0..40_usize, rest in point()) {
+        let encoding = slow_encode(&key);
+        let shared = &encoding[..shared.min(encoding.len())];
+        for bytes in [shared, &[shared, &rest].concat()] {
+            prop_assert_eq!(memcomparable::compare(&key, bytes), encoding[..].cmp(bytes));
+        }
+    }
+
+    #[test]
     fn only_encodings_decode(bytes in point()) {
         match memcomparable::decode(&bytes) {
             Some(key) => prop_assert_eq!(slow_encode(&key), bytes),
