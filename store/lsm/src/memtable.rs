@@ -269,6 +269,11 @@ impl Memtable {
         Ok(listed)
     }
 
+    /// Begins to load what [`Memtable::get`] looks at first.
+    pub(crate) fn prefetch(&self, user: &[u8]) {
+        self.list.prefetch(user);
+    }
+
     fn get_listed(&self, user: &[u8], sequence: u64) -> Option<Found> {
         let entry = self.list.get(user, sequence)?;
         let (sequence, kind) = key::split_trailer(entry.key())?;

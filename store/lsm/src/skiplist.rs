@@ -103,6 +103,11 @@ impl SkipList {
             .filter(|entry| key::user(entry.key()) == user)
     }
 
+    /// Begins to load what [`SkipList::get`] looks at first.
+    pub(crate) fn prefetch(&self, user: &[u8]) {
+        self.index.prefetch(user);
+    }
+
     fn last(&self) -> Option<Place> {
         let mut place = self.head;
         for level in (0..self.height.load(Memory::Acquire)).rev() {

@@ -109,6 +109,11 @@ impl Snapshot {
         self.lookup(key, Fetch::CacheOnly)
     }
 
+    /// Announces a lookup. Lookups mostly wait for memory; those that are announced together wait at the same time.
+    pub fn announce(&self, key: &[u8]) {
+        self.state.memtables().for_each(|it| it.prefetch(key));
+    }
+
     /// The values of several keys, in the order asked. Keys that stand in one block are found in it
     /// together.
     ///

@@ -11,11 +11,16 @@ use crate::machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, Staged, Write,
 };
 
+/// Of 50 writes, as a busy run has, this many words let one lookup in twenty pass.
+const FILTER_WORDS: usize = 16;
+
 /// The places in the run's batch of what one group wrote.
 #[derive(Default)]
 pub(crate) struct Overlay {
     /// Puts and deletes, by the hashes of their keys.
     points: BTreeSet<(u64, usize)>,
+    /// A Bloom filter of those hashes: most keys that are read were not written in the same run.
+    filter: [u64; FILTER_WORDS],
     /// Range deletes and tables.
     ranges: Vec<usize>,
 }
@@ -31,11 +36,14 @@ impl Overlay {
             Operation::DeleteRange { start, end } => (&start[..]..&end[..]).contains(&key),
             Operation::Ingest(table) => table.spans(key),
         };
-        let point = self
-            .points
-            .range((hash, 0)..(hash, usize::MAX))
-            .map(|it| it.1)
-            .rfind(concerns);
+        let (word, bit) = place_in_filter(hash);
+        let point = match self.filter[word] & bit {
+            0 => None,
+            _ => {
+                let points = self.points.range((hash, 0)..(hash, usize::MAX));
+                points.map(|it| it.1).rfind(concerns)
+            }
+        };
         operations.get(point.max(self.ranges.iter().copied().rfind(concerns))?)
     }
 
@@ -44,7 +52,10 @@ impl Overlay {
         for write in writes {
             match &write {
                 Write::Put(key, _) | Write::Delete(key) => {
-                    self.points.insert((xxh3_64(key), batch.len()));
+                    let hash = xxh3_64(key);
+                    let (word, bit) = place_in_filter(hash);
+                    self.filter[word] |= bit;
+                    self.points.insert((hash, batch.len()));
                 }
                 Write::DeleteRange(_) | Write::Ingest(_) => self.ranges.push(batch.len()),
             }
@@ -59,8 +70,13 @@ impl Overlay {
 
     pub(crate) fn clear(&mut self) {
         self.points.clear();
+        self.filter = [0; FILTER_WORDS];
         self.ranges.clear();
     }
+}
+
+fn place_in_filter(hash: u64) -> (usize, u64) {
+    ((hash >> 6) as usize % FILTER_WORDS, 1 << (hash % 64))
 }
 
 impl KeyRange {
@@ -95,6 +111,17 @@ impl ApplyContext<'_> {
             Lookup::Missing => Ok(None),
             Lookup::NotCached => Err(NeedsKeys(vec![Bytes::copy_from_slice(key)])),
         }
+    }
+
+    /// [`ApplyContext::get`] of a few keys; faster than one after the other.
+    pub fn get_each<const N: usize>(
+        &self,
+        keys: [&[u8]; N],
+    ) -> [Result<Option<Bytes>, NeedsKeys>; N] {
+        for key in keys {
+            self.reader.announce(key);
+        }
+        keys.map(|key| self.get(key))
     }
 
     /// The values of several engine keys; what is missing is asked for in one go.

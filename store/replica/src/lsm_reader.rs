@@ -53,6 +53,10 @@ impl Reader for LsmReader<'_> {
         }
     }
 
+    fn announce(&self, key: &[u8]) {
+        self.snapshot().announce(key);
+    }
+
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         self.read(|snapshot| snapshot.get(key))
     }

@@ -97,6 +97,9 @@ pub trait Reader {
     /// What memory knows about an engine key. Never does I/O.
     fn get(&self, key: &[u8]) -> Lookup;
 
+    /// A hint that [`Reader::get`] is about to be asked for this key.
+    fn announce(&self, _key: &[u8]) {}
+
     /// The value of an engine key, from disk if need be. Only while a shard starts.
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
