@@ -148,6 +148,25 @@ pub fn past(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     of_transaction(Kind::Past, user_key, start_timestamp)
 }
 
+/// [`lock`], [`newest`] and [`past`], which are looked up together, in a buffer that is used again.
+pub fn records<'a>(
+    user_key: &[u8],
+    start_timestamp: u64,
+    buffer: &'a mut Vec<u8>,
+) -> [&'a [u8]; 3] {
+    let tagged = 1 + user_key.len();
+    buffer.clear();
+    buffer.reserve(2 * tagged + of_transaction_len(user_key));
+    for kind in [Kind::Lock, Kind::Newest] {
+        buffer.push(kind as u8);
+        buffer.extend_from_slice(user_key);
+    }
+    push_of_transaction(Kind::Past, user_key, start_timestamp, buffer);
+    let (lock, rest) = buffer.split_at(tagged);
+    let (newest, past) = rest.split_at(tagged);
+    [lock, newest, past]
+}
+
 /// Where the long value stands that a transaction wrote.
 pub fn body(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     of_transaction(Kind::Body, user_key, start_timestamp)
@@ -288,12 +307,19 @@ fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
 
 /// An encoded key behind its kind, and an inverted start timestamp.
 fn of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    let length = 1 + memcomparable::encoded_len(user_key.len()) + 8;
-    let mut engine_key = Vec::with_capacity(length);
-    engine_key.push(kind as u8);
-    memcomparable::encode_into(user_key, &mut engine_key);
-    engine_key.extend_from_slice(&(!start_timestamp).to_be_bytes());
+    let mut engine_key = Vec::with_capacity(of_transaction_len(user_key));
+    push_of_transaction(kind, user_key, start_timestamp, &mut engine_key);
     engine_key
+}
+
+fn of_transaction_len(user_key: &[u8]) -> usize {
+    1 + memcomparable::encoded_len(user_key.len()) + 8
+}
+
+fn push_of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64, out: &mut Vec<u8>) {
+    out.push(kind as u8);
+    memcomparable::encode_into(user_key, out);
+    out.extend_from_slice(&(!start_timestamp).to_be_bytes());
 }
 
 /// A key of [`Kind::Meta`].

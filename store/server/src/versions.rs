@@ -205,10 +205,17 @@ impl View<'_> {
         &self,
         command: &Command,
     ) -> Result<Option<Result<Answer, Vec<Refusal>>>, Unanswered> {
-        let wanted = Slot::wanted(command);
-        let records: Result<Vec<_>, _> = wanted.iter().map(|key| self.lookup(key)).collect();
-        let safe_point = self.machine_state()?.safe_point;
-        let slots = Slot::load(command, &records?, safe_point).map_err(ValueError::from)?;
+        let mut unanswered = None;
+        let slots = Slot::load(command, self.machine_state()?.safe_point, |keys| {
+            keys.map(|key| {
+                self.lookup(key).unwrap_or_else(|why| {
+                    unanswered.get_or_insert(why);
+                    None
+                })
+            })
+        });
+        unanswered.map_or(Ok(()), Err)?;
+        let slots = slots.map_err(ValueError::from)?;
         Ok(match decide(command, &slots) {
             Ok(decision) if !decision.writes.is_empty() => None,
             outcome => Some(outcome.map(|decision| decision.answer)),

@@ -19,7 +19,7 @@
 //! Integers are little-endian. The flag 1 of a lock is "asynchronous commit". Fields that a kind does
 //! not use are zero, and a record in which they are not is refused: a newer build meant something.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 
 use crate::Timestamp;
 use crate::record::{Change, Gone, Intent, Lock, Newest, Past, Value, Version};
@@ -191,10 +191,10 @@ impl Lock {
 impl Gone {
     /// The bytes to store.
     pub fn encode(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(9);
+        let mut out = Vec::with_capacity(9);
         out.put_u8(FORMAT);
         out.put_u64_le(self.until.0);
-        out.freeze()
+        Bytes::from(out)
     }
 
     /// Decodes what [`Gone::encode`] made.
@@ -229,25 +229,25 @@ fn change(kind: u8, put: u8, input: &mut Input) -> Result<Change, RecordError> {
     }
 }
 
-fn header(kind: u8, fields: usize, value: Option<&Value>) -> BytesMut {
+fn header(kind: u8, fields: usize, value: Option<&Value>) -> Vec<u8> {
     let value_len = match value {
         None => 0,
         Some(Value::Inline(value)) => value.len(),
         Some(Value::Body { .. }) => 4,
     };
-    let mut out = BytesMut::with_capacity(2 + fields + value_len);
+    let mut out = Vec::with_capacity(2 + fields + value_len);
     out.put_u8(FORMAT);
     out.put_u8(kind);
     out
 }
 
-fn put_value(mut out: BytesMut, value: Option<&Value>) -> Bytes {
+fn put_value(mut out: Vec<u8>, value: Option<&Value>) -> Bytes {
     match value {
         None => {}
         Some(Value::Inline(value)) => out.put_slice(value),
         Some(Value::Body { len }) => out.put_u32_le(*len),
     }
-    out.freeze()
+    Bytes::from(out)
 }
 
 fn timestamp(input: &mut Input) -> Result<Timestamp, RecordError> {
@@ -300,11 +300,11 @@ impl Input {
     }
 }
 
-fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_len(out, bytes.len());
     out.put_slice(bytes);
 }
 
-fn put_len(out: &mut BytesMut, len: usize) {
+fn put_len(out: &mut Vec<u8>, len: usize) {
     out.put_u32_le(u32::try_from(len).expect("requests are far smaller than 4 GiB"));
 }

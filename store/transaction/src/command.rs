@@ -257,17 +257,27 @@ impl Command {
     }
 
     /// The keys it decides about, in the order of the slots that [`crate::decide()`] takes.
-    pub fn keys(&self) -> Vec<&Bytes> {
-        match self {
-            Command::Prewrite(prewrite) => prewrite.mutations.iter().map(|it| &it.key).collect(),
-            Command::LockKeys(lock) => lock.keys.iter().map(|(key, _)| key).collect(),
-            Command::CheckStatus(check) => vec![&check.primary],
-            Command::Heartbeat { primary, .. } => vec![primary],
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        let count = match self {
+            Command::Prewrite(prewrite) => prewrite.mutations.len(),
+            Command::LockKeys(lock) => lock.keys.len(),
+            Command::CheckStatus(_) | Command::Heartbeat { .. } => 1,
             Command::Commit { keys, .. }
             | Command::RollBack { keys, .. }
             | Command::UnlockKeys { keys, .. }
             | Command::CheckSecondaries { keys, .. }
-            | Command::Resolve { keys, .. } => keys.iter().collect(),
-        }
+            | Command::Resolve { keys, .. } => keys.len(),
+        };
+        (0..count).map(move |at| match self {
+            Command::Prewrite(prewrite) => &prewrite.mutations[at].key,
+            Command::LockKeys(lock) => &lock.keys[at].0,
+            Command::CheckStatus(check) => &check.primary,
+            Command::Heartbeat { primary, .. } => primary,
+            Command::Commit { keys, .. }
+            | Command::RollBack { keys, .. }
+            | Command::UnlockKeys { keys, .. }
+            | Command::CheckSecondaries { keys, .. }
+            | Command::Resolve { keys, .. } => &keys[at],
+        })
     }
 }

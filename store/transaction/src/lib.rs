@@ -15,9 +15,9 @@
 //!
 //! # How a command is decided
 //!
-//! Each command is one entry of a region's log, decided when it is applied. [`Slot::wanted`] names the
+//! Each command is one entry of a region's log, decided when it is applied. [`Slot::load`] reads the
 //! records it needs: for each key the lock, the newest version, and what became of the transaction there.
-//! None of them has to be searched for. [`Slot::load`] reads them, and [`decide()`] says what is written and
+//! None of them has to be searched for. Then [`decide()`] says what is written and
 //! answered. There are no latches and no locks in memory that could disagree with the log.
 //!
 //! # What holds

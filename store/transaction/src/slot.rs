@@ -39,59 +39,43 @@ pub enum Fate {
 }
 
 impl Slot {
-    /// How many records make a slot.
-    pub const RECORDS: usize = 3;
-
-    /// Where the records stand that a command needs: [`Slot::RECORDS`] for each of its keys.
+    /// Where the records stand that [`Slot::load`] will ask for.
     pub fn wanted(command: &Command) -> Vec<Bytes> {
-        let start = command.start().0;
-        let of_key = |key: &&Bytes| {
-            [
-                engine::lock(key),
-                engine::newest(key),
-                engine::past(key, start),
-            ]
-        };
-        let keys = command.keys();
-        keys.iter().flat_map(of_key).map(Bytes::from).collect()
+        let (start, mut buffer) = (command.start().0, Vec::new());
+        let of_key =
+            |key: &Bytes| engine::records(key, start, &mut buffer).map(Bytes::copy_from_slice);
+        command.keys().flat_map(of_key).collect()
     }
 
-    /// The slots of a command, from the records that stand where [`Slot::wanted`] says.
+    /// The slots of a command. `read` is told where the records of one key stand, and returns them.
     ///
     /// # Errors
-    /// A record that cannot be read.
+    /// A record that cannot be decoded.
     pub fn load(
         command: &Command,
-        records: &[Option<Bytes>],
         safe_point: Timestamp,
+        mut read: impl FnMut([&[u8]; 3]) -> [Option<Bytes>; 3],
     ) -> Result<Vec<Slot>, RecordError> {
-        let keys = command.keys();
-        assert_eq!(keys.len() * Slot::RECORDS, records.len(), "all were read");
-        let slots = keys.into_iter().zip(records.chunks_exact(Slot::RECORDS));
-        let slot = |(key, records): (&Bytes, &[Option<Bytes>])| -> Result<Slot, RecordError> {
-            let start = command.start();
-            let lock = records[0].as_ref().map(Lock::decode).transpose()?;
-            let newest = records[1].as_ref().map(Newest::decode).transpose()?;
-            let past = records[2].as_ref().map(Past::decode).transpose()?;
-            Ok(Slot {
+        let (start, mut buffer) = (command.start(), Vec::new());
+        let mut slots = Vec::with_capacity(command.keys().len());
+        for key in command.keys() {
+            let [lock, newest, past] = read(engine::records(key, start.0, &mut buffer));
+            let newest = newest.as_ref().map(Newest::decode).transpose()?;
+            let past = past.as_ref().map(Past::decode).transpose()?;
+            slots.push(Slot {
                 key: key.clone(),
                 start,
                 is_old: start < safe_point,
-                lock,
+                lock: lock.as_ref().map(Lock::decode).transpose()?,
                 newest: newest
                     .filter(|newest| !newest.is_garbage(safe_point))
                     .unwrap_or_default(),
                 past: past.filter(|past| {
                     !past.is_garbage(start, safe_point) || planted(Mutant::CollectedRecordsSeen)
                 }),
-            })
-        };
-        // Sized here: collecting results would make room for four of these large values.
-        let mut loaded = Vec::with_capacity(slots.len());
-        for found in slots {
-            loaded.push(slot(found)?);
+            });
         }
-        Ok(loaded)
+        Ok(slots)
     }
 
     /// What became of the transaction here; `None`: nothing yet, or it has been collected.

@@ -15,8 +15,7 @@ use crate::space;
 /// Whether all keys of a command lie in the region.
 pub(super) fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refusal> {
     let bounds = space::bounds(region);
-    let mut keys = command.keys().into_iter();
-    match keys.find(|key| !bounds.contains_encoded(key)) {
+    match command.keys().find(|key| !bounds.contains_encoded(key)) {
         None => Ok(()),
         Some(key) => Err(Refusal::KeyNotInRegion {
             key: key.clone(),
@@ -64,9 +63,20 @@ pub(super) fn carry_out(
     command: &Command,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
-    let records = context.multi_get(&Slot::wanted(command));
-    let records = records.inspect_err(|_| crate::probe::hit("transaction_parked_its_group"))?;
-    let slots = match Slot::load(command, &records, state(context).safe_point) {
+    let mut on_disk = Vec::new();
+    let slots = Slot::load(command, state(context).safe_point, |keys| {
+        context.get_each(keys).map(|record| {
+            record.unwrap_or_else(|NeedsKeys(keys)| {
+                on_disk.extend(keys);
+                None
+            })
+        })
+    });
+    if !on_disk.is_empty() {
+        crate::probe::hit("transaction_parked_its_group");
+        return Err(NeedsKeys(on_disk));
+    }
+    let slots = match slots {
         Ok(slots) => slots,
         Err(error) => return Ok(Reply::Unreadable(error.into())),
     };

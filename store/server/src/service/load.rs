@@ -97,7 +97,7 @@ pub(super) fn spans_written(operation: &Operation) -> Vec<Span> {
     match operation {
         Operation::DeleteRange { start, end } => vec![Span::range(start, end)],
         Operation::Percolator(command) => {
-            let keys = command.keys().into_iter();
+            let keys = command.keys();
             keys.map(|key| Span::key(&engine::newest(key))).collect()
         }
         Operation::Locking(Locking::Prepare(locks)) => {

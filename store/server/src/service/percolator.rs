@@ -173,7 +173,7 @@ impl Calls {
         self.check_command(to, &command).await?;
         let waits = &self.shared.lock_waits;
         let may_release = !waits.is_empty() && command.may_release();
-        let keys = may_release.then(|| command.keys().into_iter().cloned().collect::<Vec<_>>());
+        let keys = may_release.then(|| command.keys().cloned().collect::<Vec<_>>());
         let operation = plan::within_limit(Operation::Percolator(command))?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
         let outcome = outcome(written.await)?;
@@ -216,7 +216,7 @@ impl Calls {
     /// The outcome of a command that often has nothing to change: it is answered from a read then.
     pub(super) async fn ask(&self, to: &Destination, command: Command) -> Result<Outcome, Failed> {
         self.check_command(to, &command).await?;
-        let keys: Vec<Bytes> = command.keys().into_iter().cloned().collect();
+        let keys: Vec<Bytes> = command.keys().cloned().collect();
         let asked = Arc::new(command.clone());
         let outcome = self.read(
             &to.target,

@@ -22,11 +22,9 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     let pairs = || prewrite.mutations.iter().zip(slots);
     together(pairs().map(|(mutation, slot)| check(prewrite, mutation, slot)))?;
 
-    let todo: Vec<_> = pairs()
-        .filter(|(_, slot)| slot.prewritten().is_none())
-        .collect();
+    let todo = || pairs().filter(|(_, slot)| slot.prewritten().is_none());
     // A reader that was told that the transaction commits later than it reads has to be right.
-    let reserved = todo.iter().filter_map(|(_, slot)| slot.reserved());
+    let reserved = todo().filter_map(|(_, slot)| slot.reserved());
     let floor = reserved.map(|lock| lock.min_commit).max();
     let floor = floor.unwrap_or_default();
     let chosen = prewrite.chosen.max(floor);
@@ -34,14 +32,14 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         && (prewrite.max_commit == Timestamp::ZERO || chosen <= prewrite.max_commit);
     if is_timed {
         // Only possible where the key was written blindly.
-        let overtaken = todo.iter().find(|(_, slot)| chosen <= slot.newest.last());
+        let overtaken = todo().find(|(_, slot)| chosen <= slot.newest.last());
         if let Some((_, slot)) = overtaken {
             return Err(one(conflict(slot, Reason::Lazy)));
         }
     }
     let mut writes = Writes::default();
-    if is_timed && prewrite.is_one_phase && todo.len() == slots.len() {
-        for (mutation, slot) in todo {
+    if is_timed && prewrite.is_one_phase && todo().count() == slots.len() {
+        for (mutation, slot) in todo() {
             let intent = intent(mutation, slot, &mut writes);
             writes.commit(slot, chosen, &intent);
         }
@@ -51,12 +49,12 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     // locks and know when the transaction commits.
     let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewritten).collect();
     let can_be_async = prewrite.is_async && earlier.iter().all(|lock| lock.is_async);
-    let is_async = can_be_async && (is_timed || todo.is_empty());
+    let is_async = can_be_async && (is_timed || todo().next().is_none());
     let own = match is_async {
         true => chosen,
         false => prewrite.min_commit.max(floor),
     };
-    for (mutation, slot) in &todo {
+    for (mutation, slot) in todo() {
         if mutation.action == Action::CheckNotExists && planted(Mutant::CheckLeavesNoLock) {
             continue;
         }
@@ -77,7 +75,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         writes.lock(slot, &lock);
     }
     let min_commits = earlier.iter().map(|lock| lock.min_commit);
-    let new = todo.first().map(|_| own);
+    let new = todo().next().map(|_| own);
     let min_commit = match is_async {
         true => min_commits.chain(new).max().unwrap_or_default(),
         false => Timestamp::ZERO,

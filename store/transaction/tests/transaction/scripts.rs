@@ -121,12 +121,8 @@ impl Runner for Region {
 
 impl Region {
     fn decide(&mut self, command: &Command) -> Result<String, Failure> {
-        let wanted = Slot::wanted(command);
-        let records: Vec<_> = wanted
-            .iter()
-            .map(|key| self.data.get(key).cloned())
-            .collect();
-        let slots = Slot::load(command, &records, self.safe_point)?;
+        let read = |keys: [&[u8]; 3]| keys.map(|key| self.data.get(key).cloned());
+        let slots = Slot::load(command, self.safe_point, read)?;
         let mut output = String::new();
         match decide(command, &slots) {
             Err(refusals) => {

@@ -116,7 +116,7 @@ impl World {
 
     /// Sends a command to all regions that have its keys until each has answered.
     pub(super) async fn insist(&self, command: Command) -> Reply {
-        let mut todo: Vec<Bytes> = command.keys().into_iter().cloned().collect();
+        let mut todo: Vec<Bytes> = command.keys().cloned().collect();
         let (mut told, mut locks) = (None, Vec::new());
         while let Some(first) = todo.first() {
             let region = self.state().place[first];

@@ -74,12 +74,8 @@ impl Region {
         if let Some(mistake) = mistake {
             mistake.falsify_command(&mut command);
         }
-        let wanted = Slot::wanted(&command);
-        let records: Vec<_> = wanted
-            .iter()
-            .map(|key| self.data.get(key).cloned())
-            .collect();
-        let mut slots = Slot::load(&command, &records, self.safe_point).expect("our own records");
+        let read = |keys: [&[u8]; 3]| keys.map(|key| self.data.get(key).cloned());
+        let mut slots = Slot::load(&command, self.safe_point, read).expect("our own records");
         if let Some(mistake) = mistake {
             for slot in &mut slots {
                 mistake.falsify_slot(&command, slot);

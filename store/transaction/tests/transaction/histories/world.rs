@@ -273,9 +273,9 @@ impl State {
                 return Reply::Done(tinykv_transaction::answer::Answer::Done);
             }
         };
-        let is_elsewhere = |key: &&Bytes| self.place[*key] != region;
+        let is_elsewhere = |key: &Bytes| self.place[key] != region;
         let is_stale = version.is_some_and(|version| version != self.version);
-        if is_stale || command.keys().iter().any(is_elsewhere) {
+        if is_stale || command.keys().any(is_elsewhere) {
             return Reply::WrongRegion;
         }
         match self.regions[region].apply(command.clone(), mistake) {
