@@ -264,15 +264,15 @@ impl Calls {
     async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
         self.check_cluster_version()?;
         check_keys(to.space, command.keys())?;
+        // If the latest was given out, the others are not from the future either.
+        let drawn = command.drawn().into_iter().filter(|it| it.is_point()).max();
+        let drawn = drawn.unwrap_or_default();
         let computed = command.computed().previous();
-        self.check_drawn(to, computed).await?;
+        self.check_drawn(to, drawn.max(computed)).await?;
         if planted(Mutant::ComputedTimestampRaises) {
             self.shared.commits.raise(command.computed());
         }
-        for drawn in command.drawn().into_iter().filter(|it| it.is_point()) {
-            self.check_drawn(to, drawn).await?;
-            self.shared.commits.raise(drawn);
-        }
+        self.shared.commits.raise(drawn);
         Ok(())
     }
 }
