@@ -88,7 +88,8 @@ impl Driver {
         T: Item + Send + Sync,
         R: Rpc,
     {
-        let mut answers = Vec::new();
+        // Answers are large, and mostly there is one.
+        let mut answers = Vec::with_capacity(1);
         let mut rest = group;
         let mut parts = Parts::new(group);
         while let Some(point) = parts.point() {
