@@ -64,9 +64,10 @@ async fn transactions(rounds: u8) -> Outcome<()> {
     );
     for _ in 0..rounds {
         let times = Box::pin(single_calls(&start(1).await?)).await?;
-        let [put, timestamp, commit] = times.map(|time| time.as_micros());
+        let [put, timestamp, commit, both] = times.map(|time| time.as_micros());
         println!(
-            "one caller, p50: put {put} µs, timestamp {timestamp} µs, one-phase commit {commit} µs"
+            "one caller, p50: put {put} µs, timestamp {timestamp} µs, one-phase commit {commit} µs, \
+             with its timestamp {both} µs"
         );
     }
     Ok(())
@@ -156,13 +157,14 @@ async fn start(regions: u32) -> Outcome<Cluster> {
     Ok(cluster)
 }
 
-/// The median times of a put, a timestamp and a transaction of one key, which one caller makes in turn.
-async fn single_calls(cluster: &Cluster) -> Outcome<[Duration; 3]> {
+/// The median times of a put, and of a transaction of one key: its timestamp, its commit, and both. One caller makes
+/// them in turn.
+async fn single_calls(cluster: &Cluster) -> Outcome<[Duration; 4]> {
     let raw = RawClient::new(&cluster.placements(), Options::default());
     let transactions =
         TransactionClient::connect(&cluster.placements(), TransactionOptions::default()).await?;
     let value = Bytes::from(vec![1; 100]);
-    let mut times = [const { Vec::new() }; 3];
+    let mut times = [const { Vec::new() }; 4];
     for number in 0..5_000 {
         let key = Bytes::from(format!("single/{number}"));
         let begun = Instant::now();
@@ -170,10 +172,13 @@ async fn single_calls(cluster: &Cluster) -> Outcome<[Duration; 3]> {
         times[0].push(begun.elapsed());
         let begun = Instant::now();
         let transaction = transactions.begin().await?;
-        times[1].push(begun.elapsed());
+        let drawn = begun.elapsed();
         transaction.put(key, value.clone());
         transaction.commit().await?;
-        times[2].push(begun.elapsed());
+        let both = begun.elapsed();
+        times[1].push(drawn);
+        times[2].push(both - drawn);
+        times[3].push(both);
     }
     Ok(times.map(|mut times| {
         times.sort();
