@@ -2,6 +2,9 @@
 //!
 //! An attached table becomes a file of its own, in the deepest level above all older keys of its range. It is merged
 //! like other writes if it is small, if the memtables hold more of its range, or if no level has room there.
+//!
+//! Keys that were read from the memtables stay in memory: their blocks are in the cache before the table takes over.
+//! Otherwise each flush would send the readers of hot keys to the disk, once for each block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +18,20 @@ use crate::build::{Output, build_tables};
 use crate::compaction::Busy;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
+use crate::key;
 use crate::memtable::Memtable;
+use crate::options::LsmOptions;
 use crate::pace::{self, Pace};
 use crate::range::KeyRange;
 use crate::reclaim;
-use crate::table::{Fetch, TableSettings};
+use crate::table::{Fetch, Getter, Lookup, TableSettings};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, VersionEdit, any_touches};
+
+/// A flush fills at most one part in so many of the cache.
+const WARMED_SHARE: u64 = 4;
 
 /// The moves of applied indexes in these memtables (oldest first) taken together.
 pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId, AppliedChange> {
@@ -83,6 +91,10 @@ pub(crate) fn run(
         pause(pace.wrote(bytes, rate, inner.context.env.now()));
     };
     let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
+    if let Some((_, table)) = added.first() {
+        // What cannot be read is told to whoever needs it.
+        let _stays_cold = warm_up(&inner.options, memtables, table);
+    }
     if !whole.is_empty() {
         let written = whole
             .iter()
@@ -116,6 +128,35 @@ pub(crate) fn run(
     inner.commit_or_remove(edit, added, memtables, None)?;
     inner.counters.flushed(&report);
     Ok(report)
+}
+
+/// Reads the blocks of the keys that lookups have found in the memtables into the cache.
+fn warm_up(
+    options: &LsmOptions,
+    memtables: &[Arc<Memtable>],
+    table: &TableFile,
+) -> Result<(), LsmError> {
+    let mut bytes_left = options.cache_bytes_max / WARMED_SHARE;
+    for memtable in memtables.iter().rev() {
+        let mut getter = None;
+        for user in memtable.keys_read() {
+            let getter = match &mut getter {
+                Some(getter) => getter,
+                None => getter.insert(Getter::new(table.table()?, Fetch::Read)),
+            };
+            let seek = key::encode_seek(user, key::SEQUENCE_MAX);
+            if !getter.stays_in_block(&seek)
+                && let Lookup::Found(found) = getter.get(user, &seek)?
+            {
+                let value_bytes = found.value.map_or(0, |value| value.len());
+                match bytes_left.checked_sub((options.block_bytes + value_bytes) as u64) {
+                    Some(left) => bytes_left = left,
+                    None => return Ok(()),
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The deepest sorted level for a new table of this range; compactions keep away from there.

@@ -274,8 +274,14 @@ impl Memtable {
         self.list.prefetch(user);
     }
 
+    /// The keys that lookups have found here, in order; once for each version that was found.
+    pub(crate) fn keys_read(&self) -> impl Iterator<Item = &[u8]> {
+        self.list.keys_read()
+    }
+
     fn get_listed(&self, user: &[u8], sequence: u64) -> Option<Found> {
         let entry = self.list.get(user, sequence)?;
+        self.list.note_read(entry);
         let (sequence, kind) = key::split_trailer(entry.key())?;
         let value = (kind == Kind::Put as u8).then(|| entry.value());
         Some(Found { sequence, value })

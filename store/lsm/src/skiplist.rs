@@ -8,12 +8,12 @@
 mod entries;
 mod hints;
 mod index;
+mod iter;
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering as Memory};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering as Memory};
 
 use bytes::Bytes;
 use tinykv_sync::{Mutex, MutexGuard};
@@ -23,6 +23,7 @@ use entries::{Entries, Place};
 use index::Index;
 
 pub(crate) use hints::SEARCHES;
+pub(crate) use iter::Iter;
 
 /// Levels at most. An entry is on the next one with a chance of one in four, so these are enough for
 /// sixteen million.
@@ -38,6 +39,8 @@ pub(crate) struct SkipList {
     /// Levels that have entries.
     height: AtomicUsize,
     index: Index,
+    /// Whether [`SkipList::note_read`] was told of any entry.
+    was_read: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -64,6 +67,7 @@ impl SkipList {
             head,
             height: AtomicUsize::new(1),
             index: Index::new(bytes),
+            was_read: AtomicBool::new(false),
             writer: Mutex::new(Writer {
                 entries,
                 random: 0x9E37_79B9_7F4A_7C15,
@@ -106,6 +110,25 @@ impl SkipList {
     /// Begins to load what [`SkipList::get`] looks at first.
     pub(crate) fn prefetch(&self, user: &[u8]) {
         self.index.prefetch(user);
+    }
+
+    /// Notes that a lookup has found an entry. Only the first one writes, so that readers share the memory.
+    pub(crate) fn note_read(&self, entry: Entry<'_>) {
+        if !entry.place.was_read() {
+            entry.place.note_read();
+            if !self.was_read.load(Memory::Relaxed) {
+                self.was_read.store(true, Memory::Relaxed);
+            }
+        }
+    }
+
+    /// The user keys of the entries that lookups have found, in order.
+    pub(crate) fn keys_read(&self) -> impl Iterator<Item = &[u8]> {
+        let first = self.head.next(0);
+        let first = first.filter(|_| self.was_read.load(Memory::Relaxed));
+        let places = std::iter::successors(first, |place| place.next(0));
+        let read = places.filter(|place| place.was_read());
+        read.map(|place| key::user(place.key()))
     }
 
     fn last(&self) -> Option<Place> {
@@ -247,77 +270,6 @@ impl<'a> Entry<'a> {
 
     pub(crate) fn next(self) -> Option<Entry<'a>> {
         self.place.next(0).map(Entry::new)
-    }
-}
-
-/// Walks a list, in both directions.
-#[derive(Debug)]
-pub(crate) struct Iter {
-    list: Arc<SkipList>,
-    /// `None`: nowhere.
-    at: Option<Place>,
-}
-
-impl Iter {
-    pub(crate) fn new(list: Arc<SkipList>) -> Iter {
-        Iter { list, at: None }
-    }
-
-    pub(crate) fn valid(&self) -> bool {
-        self.at.is_some()
-    }
-
-    pub(crate) fn key(&self) -> &[u8] {
-        self.at.map_or(&[], Place::key)
-    }
-
-    pub(crate) fn value(&self) -> Bytes {
-        self.at.map_or_else(Bytes::new, Place::value)
-    }
-
-    pub(crate) fn first(&mut self) {
-        self.at = self.list.head.next(0);
-    }
-
-    pub(crate) fn last(&mut self) {
-        self.at = self.list.last();
-    }
-
-    /// Goes to the first entry at or after an internal key.
-    pub(crate) fn seek(&mut self, internal: &[u8]) {
-        self.at = self.list.seek(internal).map(|entry| entry.place);
-    }
-
-    /// Goes to the last entry before an internal key.
-    pub(crate) fn seek_before(&mut self, internal: &[u8]) {
-        let before = self.list.find(internal, |_, _| ());
-        self.at = (before != self.list.head).then_some(before);
-    }
-
-    pub(crate) fn next(&mut self) {
-        self.at = self.at.and_then(|at| at.next(0));
-        self.at.inspect(|at| at.prefetch_next(0));
-    }
-
-    /// Goes behind the older versions of the key it stands on. The upper levels lead over most of them.
-    pub(crate) fn next_key(&mut self) {
-        let Some(mut at) = self.at else { return };
-        let user = key::user(at.key());
-        let is_version = |next: &Place| key::user(next.key()) == user;
-        let mut levels = HEIGHT_MAX;
-        while let Some(level) = levels.min(at.height()).checked_sub(1) {
-            match at.next(level).filter(is_version) {
-                Some(version) => at = version,
-                None => levels = level,
-            }
-        }
-        self.at = Some(at);
-        self.next();
-    }
-
-    pub(crate) fn prev(&mut self) {
-        self.at = self.at.and_then(Place::previous);
-        self.at.inspect(|at| at.prefetch_previous());
     }
 }
 

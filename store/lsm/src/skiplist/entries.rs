@@ -5,7 +5,7 @@
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{self, NonNull};
-use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
 use bytes::Bytes;
 
@@ -20,6 +20,8 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 const PREFETCH_BYTES: usize = 128;
 /// Everything begins at multiples of this.
 const ALIGN: usize = align_of::<Node>();
+/// The bit of an entry that a lookup has found.
+const WAS_READ: u32 = 0x80;
 
 const _: () = assert!(ALIGN >= align_of::<Bytes>() && size_of::<Node>().is_multiple_of(ALIGN));
 
@@ -30,18 +32,22 @@ struct Node {
     previous: AtomicPtr<Node>,
     /// The entry that was added to its bucket of the hash index before it.
     earlier_in_bucket: AtomicPlace,
-    /// The length of the key, shifted by a byte, and the levels that the entry is on.
-    key_bytes_and_height: u32,
+    /// The length of the key, shifted by a byte, [`WAS_READ`], and the levels that the entry is on.
+    shape: AtomicU32,
     value_bytes: u32,
 }
 
 impl Node {
+    fn shape(&self) -> u32 {
+        self.shape.load(Ordering::Relaxed)
+    }
+
     fn key_bytes(&self) -> usize {
-        (self.key_bytes_and_height >> 8) as usize
+        (self.shape() >> 8) as usize
     }
 
     fn height(&self) -> usize {
-        (self.key_bytes_and_height & 0xff) as usize
+        (self.shape() % WAS_READ) as usize
     }
 
     /// Whether the value stands elsewhere and belongs to others, too.
@@ -97,6 +103,14 @@ impl Place {
     /// The levels that the entry is on.
     pub(super) fn height(self) -> usize {
         self.node().height()
+    }
+
+    pub(super) fn was_read(self) -> bool {
+        self.node().shape() & WAS_READ != 0
+    }
+
+    pub(super) fn note_read(self) {
+        self.node().shape.fetch_or(WAS_READ, Ordering::Relaxed);
     }
 
     fn links_bytes(self) -> usize {
@@ -209,7 +223,9 @@ impl Entries {
         let node = Node {
             previous: AtomicPtr::default(),
             earlier_in_bucket: AtomicPlace::default(),
-            key_bytes_and_height: u32::try_from(key_bytes << 8 | height).expect("keys are limited"),
+            shape: AtomicU32::new(
+                u32::try_from(key_bytes << 8 | height).expect("keys are limited"),
+            ),
             value_bytes: u32::try_from(value.len()).expect("values are limited"),
         };
         // SAFETY: the memory is new, aligned, and long enough for all of this in this order.

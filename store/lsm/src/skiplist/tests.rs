@@ -1,6 +1,7 @@
 //! The list against a sorted map, and with readers beside its writer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread;
 

@@ -43,6 +43,12 @@ impl Getter {
         &self.table
     }
 
+    /// Whether a seek key, which is not below the one asked last, leads to the same data block.
+    pub(crate) fn stays_in_block(&self, seek: &[u8]) -> bool {
+        let index = self.partition.as_ref().and_then(|it| it.index.as_ref());
+        index.is_some_and(|index| index.valid() && key::compare(seek, index.key()).is_le())
+    }
+
     /// The newest version at or before the sequence of `seek`, which is the user key's seek key.
     pub(crate) fn get(&mut self, user: &[u8], seek: &[u8]) -> Result<Lookup, LsmError> {
         let translated;

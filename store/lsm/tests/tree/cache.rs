@@ -1,9 +1,9 @@
-//! The block cache is bounded, and a scan does not empty it.
+//! The block cache is bounded, a scan does not empty it, and a flush puts there what was being read.
 
 use std::path::Path;
 
 use tinykv_env::{Prng, SimEnv};
-use tinykv_lsm::{Lsm, LsmOptions, Snapshot, WriteBatch};
+use tinykv_lsm::{Cached, Lsm, LsmOptions, Snapshot, WriteBatch};
 
 /// Room for about a tenth of the data.
 const CACHE_BYTES: u64 = 256 << 10;
@@ -15,6 +15,11 @@ fn key(number: u64) -> String {
 }
 
 fn open() -> Lsm {
+    flushed_after_reads(&[])
+}
+
+/// A tree with all keys in its memtable.
+fn filled() -> Lsm {
     let options = LsmOptions {
         block_bytes: 1 << 10,
         index_partition_bytes: 1 << 10,
@@ -30,7 +35,6 @@ fn open() -> Lsm {
         batch.put(key(number), value);
         lsm.write(&batch).expect("write");
     }
-    lsm.flush().expect("flush");
     lsm
 }
 
@@ -119,4 +123,42 @@ fn many_keys_at_once_look_once_into_a_block() {
     assert!(alone >= keys.len() as u64, "{alone}");
     // Some seven of these keys fill a block.
     assert!(grouped <= keys.len() as u64 / 2, "{grouped} of {alone}");
+}
+
+/// Reads some keys from the memtable, overwrites them, and flushes.
+fn flushed_after_reads(numbers: &[u64]) -> Lsm {
+    let lsm = filled();
+    for number in numbers {
+        let found = lsm.snapshot().get(key(*number).as_bytes());
+        let mut batch = WriteBatch::new();
+        batch.put(key(*number), found.expect("get").expect("written"));
+        lsm.write(&batch).expect("write");
+    }
+    lsm.flush().expect("flush");
+    lsm
+}
+
+#[test]
+fn keys_that_were_read_stay_in_memory_through_a_flush() {
+    let random = &mut Prng::new(2);
+    let mut read: Vec<u64> = (0..10).map(|_| random.below(KEYS / 20)).collect();
+    // Neighbours share blocks, and some of them begin one.
+    read.extend(KEYS - 40..KEYS);
+    let snapshot = flushed_after_reads(&read).snapshot();
+    let cached = |number| snapshot.get_cached(key(number).as_bytes()).expect("get");
+    for number in read {
+        assert!(matches!(cached(number), Cached::Found(_)), "{number}");
+    }
+    assert_eq!(cached(KEYS / 2), Cached::NeedsRead);
+}
+
+#[test]
+fn a_flush_leaves_most_of_the_cache_alone() {
+    assert_eq!(flushed_after_reads(&[]).statistics().cache_bytes, 0);
+    let all = flushed_after_reads(&Vec::from_iter(0..KEYS));
+    let bytes = all.statistics().cache_bytes;
+    assert!(
+        (CACHE_BYTES / 8..CACHE_BYTES / 3).contains(&bytes),
+        "{bytes}"
+    );
 }

@@ -1,0 +1,80 @@
+//! A walk through a skip list.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::entries::Place;
+use super::{HEIGHT_MAX, SkipList};
+use crate::key;
+
+/// Walks a list, in both directions.
+#[derive(Debug)]
+pub(crate) struct Iter {
+    list: Arc<SkipList>,
+    /// `None`: nowhere.
+    at: Option<Place>,
+}
+
+impl Iter {
+    pub(crate) fn new(list: Arc<SkipList>) -> Iter {
+        Iter { list, at: None }
+    }
+
+    pub(crate) fn valid(&self) -> bool {
+        self.at.is_some()
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        self.at.map_or(&[], Place::key)
+    }
+
+    pub(crate) fn value(&self) -> Bytes {
+        self.at.map_or_else(Bytes::new, Place::value)
+    }
+
+    pub(crate) fn first(&mut self) {
+        self.at = self.list.head.next(0);
+    }
+
+    pub(crate) fn last(&mut self) {
+        self.at = self.list.last();
+    }
+
+    /// Goes to the first entry at or after an internal key.
+    pub(crate) fn seek(&mut self, internal: &[u8]) {
+        self.at = self.list.seek(internal).map(|entry| entry.place);
+    }
+
+    /// Goes to the last entry before an internal key.
+    pub(crate) fn seek_before(&mut self, internal: &[u8]) {
+        let before = self.list.find(internal, |_, _| ());
+        self.at = (before != self.list.head).then_some(before);
+    }
+
+    pub(crate) fn next(&mut self) {
+        self.at = self.at.and_then(|at| at.next(0));
+        self.at.inspect(|at| at.prefetch_next(0));
+    }
+
+    /// Goes behind the older versions of the key it stands on. The upper levels lead over most of them.
+    pub(crate) fn next_key(&mut self) {
+        let Some(mut at) = self.at else { return };
+        let user = key::user(at.key());
+        let is_version = |next: &Place| key::user(next.key()) == user;
+        let mut levels = HEIGHT_MAX;
+        while let Some(level) = levels.min(at.height()).checked_sub(1) {
+            match at.next(level).filter(is_version) {
+                Some(version) => at = version,
+                None => levels = level,
+            }
+        }
+        self.at = Some(at);
+        self.next();
+    }
+
+    pub(crate) fn prev(&mut self) {
+        self.at = self.at.and_then(Place::previous);
+        self.at.inspect(|at| at.prefetch_previous());
+    }
+}
