@@ -16,8 +16,10 @@ use crate::outcome::{Answer, Outcome, Refusal};
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
 
-/// Proposals whose keys are read ahead after one had to wait for the disk.
-const PREFETCHES_AFTER_A_MISS: u32 = 1024;
+/// Proposals whose keys are read ahead for each one that had to wait for the disk, and for all of them together.
+/// Reading ahead looks every key up twice, which is not worth it for a rare miss, such as the mistake of a filter.
+const PREFETCHES_FOR_A_MISS: u32 = 32;
+const PREFETCHES_MAX: u32 = 1024;
 
 /// What became of one entry.
 pub(super) enum Progress<R> {
@@ -290,7 +292,7 @@ impl<S: StateMachine> Replica<S> {
             "group {}: entry {entry} asks again for what it was given",
             self.group
         );
-        self.prefetches_left = PREFETCHES_AFTER_A_MISS;
+        self.prefetches_left = PREFETCHES_MAX.min(self.prefetches_left + PREFETCHES_FOR_A_MISS);
         self.parked = Some(Parked {
             entry,
             is_waiting: true,

@@ -35,6 +35,8 @@ struct Single {
     now: Duration,
     next_waiter: u64,
     answers: BTreeMap<WaiterId, Outcome<Reply>>,
+    /// Keys that were to be read ahead.
+    prefetched: usize,
 }
 
 /// The engine's data, of which `cold` keys are not in memory.
@@ -97,6 +99,7 @@ impl Single {
             now: Duration::ZERO,
             next_waiter: 0,
             answers: BTreeMap::new(),
+            prefetched: 0,
         };
         let state = RegionState {
             region,
@@ -143,6 +146,7 @@ impl Single {
             self.engine.apply(operation);
         }
         self.answers.extend(effects.replies);
+        self.prefetched += effects.prefetches.len();
         let mut follow: Vec<Event> = effects.persist.map(Event::Persisted).into_iter().collect();
         for fetch in effects.value_fetches {
             let value = |key: Bytes| {

@@ -137,3 +137,24 @@ fn what_a_region_keeps_beside_its_data_only_grows() {
         assert!(MachineState::decode(damaged).is_err(), "{damaged:?}");
     }
 }
+
+#[test]
+fn keys_are_read_ahead_as_far_as_misses_are_frequent() {
+    // Of 2,000 commands that find their keys in memory, after some that did not.
+    let read_ahead = |misses| {
+        let mut single = Single::open();
+        let commit = |number: u64| prewrite(2 * number + 1, 2 * number + 2, &["c"]);
+        for number in 0..misses {
+            percolate(&mut single, commit(number)).expect("no conflict");
+        }
+        single.prefetched = 0;
+        for number in misses..misses + 2_000 {
+            single.reply(&Command {
+                now: PlacementTime(0),
+                operation: Operation::Percolator(commit(number)),
+            });
+        }
+        single.prefetched / Slot::wanted(&commit(0)).len()
+    };
+    assert_eq!([0, 1, 100].map(read_ahead), [0, 32, 1_024]);
+}
