@@ -1,0 +1,86 @@
+//! Where the records of a transactional key stand.
+
+use super::{Kind, tagged};
+use crate::memcomparable;
+
+/// Where the lock of a transactional key stands.
+pub fn lock(user_key: &[u8]) -> Vec<u8> {
+    tagged(Kind::Lock, user_key)
+}
+
+/// Where the newest committed version of a transactional key stands.
+pub fn newest(user_key: &[u8]) -> Vec<u8> {
+    tagged(Kind::Newest, user_key)
+}
+
+/// Where it stands what became of a transaction on a key.
+pub fn past(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Past, user_key, start_timestamp)
+}
+
+/// [`lock`], [`newest`] and [`past`], which are looked up together, in a buffer that is used again.
+pub fn records<'a>(
+    user_key: &[u8],
+    start_timestamp: u64,
+    buffer: &'a mut Vec<u8>,
+) -> [&'a [u8]; 3] {
+    let tagged = 1 + user_key.len();
+    buffer.clear();
+    buffer.reserve(2 * tagged + of_transaction_len(user_key));
+    for kind in [Kind::Lock, Kind::Newest] {
+        buffer.push(kind as u8);
+        buffer.extend_from_slice(user_key);
+    }
+    push_of_transaction(Kind::Past, user_key, start_timestamp, buffer);
+    let (lock, rest) = buffer.split_at(tagged);
+    let (newest, past) = rest.split_at(tagged);
+    [lock, newest, past]
+}
+
+/// Where the long value stands that a transaction wrote.
+pub fn body(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Body, user_key, start_timestamp)
+}
+
+/// Where it stands until when a transaction's long value was the newest.
+pub fn gone(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    of_transaction(Kind::Gone, user_key, start_timestamp)
+}
+
+/// The user key and the start timestamp of what stands by transaction; `None` for other kinds and
+/// for bytes that are not one.
+pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
+    match Kind::of(engine_key)? {
+        Kind::Past | Kind::Body | Kind::Gone => {
+            let (encoding, timestamp) = engine_key[1..].split_last_chunk::<8>()?;
+            Some((
+                memcomparable::decode(encoding)?,
+                !u64::from_be_bytes(*timestamp),
+            ))
+        }
+        Kind::KeyspaceRaw
+        | Kind::Lock
+        | Kind::Meta
+        | Kind::Newest
+        | Kind::Raw
+        | Kind::RawLock
+        | Kind::RawRecord => None,
+    }
+}
+
+/// An encoded key behind its kind, and an inverted start timestamp.
+fn of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    let mut engine_key = Vec::with_capacity(of_transaction_len(user_key));
+    push_of_transaction(kind, user_key, start_timestamp, &mut engine_key);
+    engine_key
+}
+
+fn of_transaction_len(user_key: &[u8]) -> usize {
+    1 + memcomparable::encoded_len(user_key.len()) + 8
+}
+
+fn push_of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64, out: &mut Vec<u8>) {
+    out.push(kind as u8);
+    memcomparable::encode_into(user_key, out);
+    out.extend_from_slice(&(!start_timestamp).to_be_bytes());
+}
