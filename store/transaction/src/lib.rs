@@ -17,8 +17,8 @@
 //!
 //! Each command is one entry of a region's log, decided when it is applied. [`Slot::load`] reads the
 //! records it needs: for each key the lock, the newest version, and what became of the transaction there.
-//! None of them has to be searched for. Then [`decide()`] says what is written and
-//! answered. There are no latches and no locks in memory that could disagree with the log.
+//! None of them has to be searched for. Then [`decide()`] says what is written and answered. There are no
+//! latches and no locks in memory that could disagree with the log.
 //!
 //! # What holds
 //!
