@@ -47,7 +47,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     }
     scene.hold(0, 1_000).await;
     scene.fleet.cluster.start(node).map_err(failed)?;
-    replaced(scene.fleet, &damaged).await?;
+    replaced(scene.fleet, node, &damaged).await?;
     scene.count("replicas_replaced", damaged.len() as u64);
     Ok(())
 }
@@ -113,8 +113,9 @@ fn peers_on(fleet: &Fleet, whole: &OverviewResponse, node: Node) -> BTreeSet<u64
         .collect()
 }
 
-/// Waits until no region counts any of these peers as its own.
-async fn replaced(fleet: &Fleet, damaged: &BTreeSet<u64>) -> Result<(), String> {
+/// Waits until no region counts any of these peers as its own, and no peer on their store is behind. A region that
+/// was split meanwhile has another damaged peer there, and would lose its majority by the next strike.
+async fn replaced(fleet: &Fleet, node: Node, damaged: &BTreeSet<u64>) -> Result<(), String> {
     let mut look = interval(LOOK_INTERVAL);
     let deadline = Instant::now() + REPLACE_LIMIT;
     let mut left = damaged.clone();
@@ -123,6 +124,9 @@ async fn replaced(fleet: &Fleet, damaged: &BTreeSet<u64>) -> Result<(), String> 
         if let Ok(whole) = fleet.look().await {
             let members: BTreeSet<u64> = peers(&whole).map(|(peer, _)| peer).collect();
             left = damaged.intersection(&members).copied().collect();
+            let here = peers_on(fleet, &whole, node);
+            let behind = whole.regions.iter().flat_map(|it| &it.pending_peers);
+            left.extend(behind.map(|peer| peer.id).filter(|id| here.contains(id)));
             if left.is_empty() {
                 return Ok(());
             }
