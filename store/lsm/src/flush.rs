@@ -92,7 +92,7 @@ pub(crate) fn run(
     };
     let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
     if let Some((_, table)) = added.first() {
-        // What cannot be read is told to whoever needs it.
+        // The flush does not need these blocks. A lookup that needs one reports its error.
         let _stays_cold = warm_up(&inner.options, memtables, table);
     }
     if !whole.is_empty() {
