@@ -38,7 +38,12 @@ EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
-EDGES["tinykv-tests"] = {name.removeprefix("tinykv-") for name in EDGES} | {"ctl"}
+PRODUCT = {name.removeprefix("tinykv-") for name in EDGES}
+EDGES["tinykv-isolation"] = {"env"}
+EDGES["tinykv-sim"] = PRODUCT | {"isolation"}
+EDGES["tinykv-cluster"] = PRODUCT | {"isolation"}
+EDGES["tinykv-lab"] = PRODUCT | {"sim", "cluster"}
+EDGES["tinykv-tests"] = PRODUCT | {"sim", "cluster"}
 
 # Code of the store once more, on shuttle's locks instead of real ones: nobody else may use these.
 EDGES["tinykv-sync-shuttle"] = set()
@@ -150,7 +155,7 @@ def main():
             reasons = unpublishable(packages[member], packages.values())
             breaches.extend(f"{name} cannot be published: {reason}" for reason in reasons)
         for feature, enables in packages[member]["features"].items():
-            if "tinykv-mutants/planted" in enables and (name, feature) != ("tinykv-tests", "mutants"):
+            if "tinykv-mutants/planted" in enables and (name, feature) != ("tinykv-lab", "mutants"):
                 breaches.append(f"{name}: its feature {feature} may not plant mutants")
         if name == "tinykv-mutants" and resolve[member]["features"]:
             breaches.append("mutants can be planted although nobody asked for it")

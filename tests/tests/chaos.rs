@@ -1,10 +1,9 @@
-//! A short run of what the `chaos` binary does at length: processes in network namespaces, killed
+//! A short run of what `lab chaos` does at length: processes in network namespaces, killed
 //! and cut off, and the history of their clients checked. Needs root.
 
-use std::path::Path;
 use std::time::Duration;
 
-use tinykv_tests::chaos::{self, End, Nemesis, Options};
+use tinykv_cluster::chaos::{self, End, Nemesis, Options};
 
 #[test]
 fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
@@ -21,7 +20,7 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         println!("{report}");
         Ok(())
     };
-    match chaos::run(Path::new(env!("CARGO_BIN_EXE_role")), &options, survived) {
+    match chaos::run(crate::binary(), &options, survived) {
         Ok(End::Done(reports, skipped)) => {
             assert_eq!((reports.len(), skipped.len()), (2, 0), "{skipped:?}");
         }

@@ -1,10 +1,10 @@
 //! The command line on a cluster of processes: files of records in and out, loads that are measured.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
-use tinykv_tests::cluster::Cluster;
+use tinykv_cluster::Cluster;
 
 struct Site {
     cluster: Cluster,
@@ -12,7 +12,7 @@ struct Site {
 
 impl Site {
     fn start() -> Site {
-        let binary = Path::new(env!("CARGO_BIN_EXE_role"));
+        let binary = crate::binary();
         let mut cluster = Cluster::new(binary, 1, 3).expect("a plan");
         cluster.start_stores(3);
         Site { cluster }

@@ -1,10 +1,9 @@
 //! A store's data directory is copied, as the deploy guide says, and then both copies are started.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tinykv_tests::cluster::{Cluster, Node, http};
+use tinykv_cluster::{Cluster, Node, http};
 use tokio::time::timeout;
 
 /// How long anything here may take.
@@ -72,7 +71,7 @@ fn runtime() -> tokio::runtime::Runtime {
 /// Three stores that have every region each, and a fourth process without data of its own: the new host
 /// of one of them.
 fn site() -> Site {
-    let binary = Path::new(env!("CARGO_BIN_EXE_role"));
+    let binary = crate::binary();
     let mut site = Site(Cluster::new(binary, 1, 4).expect("a plan"));
     site.0.start_stores(3);
     site.0.done(&["put", "greeting", "hello"]);

@@ -1,29 +1,10 @@
-//! Short runs of what the `kill9` binary does at length: real processes, real kills.
+//! Short runs of what `lab kill9` does at length: real processes, real kills.
 
-use std::path::Path;
 use std::time::Duration;
 
-use tinykv_tests::cluster::scenario;
+use tinykv_cluster::scenario;
 
-/// Any of these tests is over by then, or has failed.
-const TIME_LIMIT: Duration = Duration::from_secs(180);
-
-fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    let result = runtime.block_on(async { tokio::time::timeout(TIME_LIMIT, work).await });
-    match result {
-        Ok(Ok(value)) => value,
-        Ok(Err(problem)) => panic!("{problem}"),
-        Err(_) => panic!("not done within {TIME_LIMIT:?}"),
-    }
-}
-
-fn binary() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_role"))
-}
+use crate::{binary, within_limit};
 
 #[test]
 fn no_acknowledged_record_is_lost_while_stores_die_in_turn() {
@@ -43,7 +24,7 @@ fn writes_go_on_after_a_leader_store_dies() {
     let times = within_limit(scenario::failover(binary(), 3, 4));
     println!("{times}");
     assert!(!times.lost_leader.is_empty(), "no leader was killed");
-    // The contract's two seconds are shown by the `kill9` binary on a quiet machine; here other
+    // The contract's two seconds are shown by `lab kill9` on a quiet machine; here other
     // tests share two cores with seven processes.
     assert!(times.percentile(100) < 10_000, "{times}");
 }

@@ -1,34 +1,16 @@
 //! Processes with too little of what a machine gives them: descriptors, a log, a terminal.
 
 use std::net::TcpListener;
-use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use tinykv_tests::cluster::health::wait_until_whole;
-use tinykv_tests::cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
+use tinykv_cluster::health::wait_until_whole;
+use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
 
-/// Any of these tests is over by then, or has failed.
-const TIME_LIMIT: Duration = Duration::from_secs(180);
+use crate::{TIME_LIMIT, binary, within_limit};
+
 /// The longest time that clients stay.
 const HOLD: Duration = Duration::from_secs(10);
-
-fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    let result = runtime.block_on(async { tokio::time::timeout(TIME_LIMIT, work).await });
-    match result {
-        Ok(Ok(value)) => value,
-        Ok(Err(problem)) => panic!("{problem}"),
-        Err(_) => panic!("not done within {TIME_LIMIT:?}"),
-    }
-}
-
-fn binary() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_role"))
-}
 
 fn check(report: &DescriptorsReport) {
     println!("{report:?}");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tinykv_tests::cluster::{Cluster, Node};
+use tinykv_cluster::{Cluster, Node};
 
 const RECORDS: usize = 500;
 
@@ -13,7 +13,7 @@ struct Site {
 impl Site {
     /// Three stores of five run; the others are to replace what gets lost.
     fn start() -> Site {
-        let binary = Path::new(env!("CARGO_BIN_EXE_role"));
+        let binary = crate::binary();
         let cluster = Cluster::new(binary, 1, 5).expect("a plan");
         let mut site = Site { cluster };
         site.cluster.start_stores(3);

@@ -1,9 +1,7 @@
 //! A store that runs and that no other store can reach, as after a typing error in its address.
 
-use std::path::Path;
-
 use serde_json::Value;
-use tinykv_tests::cluster::{Cluster, Node, free_ports};
+use tinykv_cluster::{Cluster, Node, free_ports};
 
 /// What `store list` tells of the store with this address, if it is there.
 fn at<'a>(stores: &'a Value, address: &str) -> Option<&'a Value> {
@@ -14,7 +12,7 @@ fn at<'a>(stores: &'a Value, address: &str) -> Option<&'a Value> {
 /// A whole cluster of a placement member and the first three stores, which have a replica of every
 /// region; others are planned.
 fn started(stores: usize) -> Cluster {
-    let binary = Path::new(env!("CARGO_BIN_EXE_role"));
+    let binary = crate::binary();
     let mut cluster = Cluster::new(binary, 1, stores).expect("a plan");
     cluster.start_stores(3);
     cluster.done(&["put", "greeting", "hello"]);

@@ -8,7 +8,7 @@
 //! seed which check spoke up. A mutant that nobody finds is a hole in the simulator.
 //!
 //! ```text
-//! cargo run --release -p tinykv-tests --features mutants --bin bank
+//! cargo run --release -p tinykv-lab --features mutants -- bank
 //! ```
 //!
 //! What it printed stands in `README.md` beside this crate, and so does what the scripts of the
@@ -22,7 +22,7 @@
 //!
 //! Without the feature `planted` of this crate there is no state and no way to plant anything, and
 //! [`planted`] is a constant `false`: the condition, and what it would lead to, are gone before
-//! code is made of them. Only the feature `mutants` of `tinykv-tests` turns it on, which is no
+//! code is made of them. Only the feature `mutants` of `tinykv-lab` turns it on, which is no
 //! default and which no command but those of the bank names; `.ci/check_workspace.py` sees to both.
 //!
 //! # What makes a good mutant

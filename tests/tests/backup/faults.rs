@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use tinykv_tests::cluster::{Cluster, scenario};
+use tinykv_cluster::{Cluster, scenario};
 
 use super::{cluster, files, fill};
 

@@ -1,7 +1,7 @@
 //! Backups with `--one-moment` and clones show one moment of a cluster that is being written (B3).
 
 use tinykv_client::{RawClient, TransactionClient, TransactionOptions, WriteBatch};
-use tinykv_tests::cluster::Cluster;
+use tinykv_cluster::Cluster;
 use tokio::task::JoinSet;
 
 use super::{PATIENCE, client, cluster, files, fill};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tinykv_client::Expiry;
-use tinykv_tests::cluster::http;
-use tinykv_tests::cluster::operator::split;
+use tinykv_cluster::http;
+use tinykv_cluster::operator::split;
 
 use super::{PATIENCE, client, cluster, files, fill};
 

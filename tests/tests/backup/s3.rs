@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tinykv_tests::cluster::{free_ports, http};
+use tinykv_cluster::{free_ports, http};
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use tinykv_tests::cluster::{Cluster, Planned, Site, free_ports, http, scenario};
+use tinykv_cluster::{Cluster, Planned, Site, free_ports, http, scenario};
 
 use super::{archive, binary, versions};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tinykv_tests::cluster::scenario::{self, Course};
+use tinykv_cluster::scenario::{self, Course};
 
 use super::binary;
 

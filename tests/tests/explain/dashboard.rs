@@ -7,9 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tinykv_client::RawClient;
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, Node, Usage, http, scenario};
 use tinykv_env::Prng;
-use tinykv_tests::cluster::operator::split;
-use tinykv_tests::cluster::{Cluster, Node, Usage, http, scenario};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::task::JoinSet;

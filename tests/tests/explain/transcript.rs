@@ -13,7 +13,7 @@ use std::fmt::Write;
 use std::process::Stdio;
 
 use serde_json::Value;
-use tinykv_tests::cluster::{Cluster, Node, free_ports};
+use tinykv_cluster::{Cluster, Node, free_ports};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{ctl, planned, until};

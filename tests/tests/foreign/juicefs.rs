@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use tinykv_tests::cluster::free_ports;
+use tinykv_cluster::free_ports;
 use tokio::net::TcpStream;
 
 use super::{cluster, skip, within_limit};

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use tinykv_tests::cluster::Cluster;
+use tinykv_cluster::Cluster;
 
 use super::{cluster, key, skip};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use tinykv_tests::cluster::Node;
-use tinykv_tests::cluster::resp::{Answer, Connection, command};
+use tinykv_cluster::Node;
+use tinykv_cluster::resp::{Answer, Connection, command};
 
 use super::{cluster, key};
 

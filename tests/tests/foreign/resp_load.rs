@@ -1,9 +1,9 @@
-//! What many clients of Redis's protocol do to a store and to each other; `src/bin/redis.rs` does the
+//! What many clients of Redis's protocol do to a store and to each other; `lab redis` does the
 //! same at full size.
 
 use std::time::Duration;
 
-use tinykv_tests::cluster::scenario::{connections, slow_readers, transactions};
+use tinykv_cluster::scenario::{connections, slow_readers, transactions};
 
 use super::{binary, within_limit};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tikv_client::transaction::ResolveLocksOptions;
 use tikv_client::{Config, TransactionClient};
-use tinykv_tests::cluster::operator::{merge, split};
-use tinykv_tests::cluster::relocation::move_to_free_store;
-use tinykv_tests::cluster::{Cluster, scenario};
+use tinykv_cluster::operator::{merge, split};
+use tinykv_cluster::relocation::move_to_free_store;
+use tinykv_cluster::{Cluster, scenario};
 
 use super::tikv_transactions::{ACCOUNTS, BALANCE, total, transfer, way};
 use super::{BORDERS, SPLIT_LIMIT, binary, key, within_limit};

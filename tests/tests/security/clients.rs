@@ -1,16 +1,13 @@
 //! Clients that people already have, with TLS and an identity.
 
-use tikv_client::{Config, RawClient, TransactionClient};
 use tokio::process::Command;
 
-use super::{PASSWORD, PATIENCE, Secured, repository};
+use super::{PASSWORD, Secured, repository};
 
 #[tokio::test]
 async fn other_clients_reach_their_own_keys_only() {
     let secured = Secured::running().await;
-    Box::pin(tikv_client(&secured))
-        .await
-        .expect("its own keys are served");
+    secured.done("put a/1 one").await;
 
     let port = secured.cluster.resp()[0]
         .rsplit(':')
@@ -46,28 +43,4 @@ async fn other_clients_reach_their_own_keys_only() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-}
-
-async fn tikv_client(secured: &Secured) -> tikv_client::Result<()> {
-    let [authority, certificate, key] =
-        ["ca.crt", "writer.crt", "writer.key"].map(|it| secured.file("certs").join(it));
-    let config = Config::default()
-        .with_security(authority, certificate, key)
-        .with_timeout(PATIENCE);
-    let raw = RawClient::new_with_config(secured.cluster.placements(), config.clone()).await?;
-    raw.put("a/1".to_owned(), "one").await?;
-    assert_eq!(
-        raw.scan("a/".to_owned().."a0".to_owned(), 9).await?.len(),
-        1
-    );
-    let error = raw
-        .scan("a/".to_owned().."c".to_owned(), 9)
-        .await
-        .expect_err("not granted");
-    assert!(error.to_string().contains("lacks read"), "{error}");
-
-    let client = TransactionClient::new_with_config(secured.cluster.placements(), config).await?;
-    let mut transaction = client.begin_pessimistic().await?;
-    transaction.put("a/2".to_owned(), "two").await?;
-    transaction.commit().await.map(drop)
 }

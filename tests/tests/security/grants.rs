@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tinykv_client::{LeaderCalls, TransactionClient, TransactionOptions};
+use tinykv_cluster::Node;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd;
-use tinykv_tests::cluster::Node;
 
 use super::callers::exchange;
 use super::{PASSWORD, PATIENCE, Secured};

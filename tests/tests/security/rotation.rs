@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tinykv_client::Credentials;
-use tinykv_tests::cluster::exact::ExactLoad;
+use tinykv_cluster::exact::ExactLoad;
 
 use super::Secured;
 use super::callers::page;

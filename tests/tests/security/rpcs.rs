@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use tinykv_cluster::Node;
 use tinykv_proto::{kvrpcpb as pb, security, store};
 use tinykv_store::command::transaction::{Change, Step, Transaction, When};
-use tinykv_tests::cluster::Node;
 use tinykv_tls::Channel;
 use tokio::time::Instant;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};

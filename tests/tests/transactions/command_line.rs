@@ -3,9 +3,9 @@
 use std::process::{Command, Output};
 
 use tinykv_client::{Timestamp, TransactionError};
+use tinykv_cluster::Cluster;
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::pdpb::{GetMembersRequest, RequestHeader, UpdateGcSafePointRequest};
-use tinykv_tests::cluster::Cluster;
 
 use super::{await_age, crash, with_cluster};
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tinykv_client::placement::Link;
 use tinykv_client::{Bytes, Timestamp, TransactionError, TransactionState};
+use tinykv_cluster::Cluster;
 use tinykv_keys::memcomparable;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_proto::{kvrpcpb, pdpb};
-use tinykv_tests::cluster::Cluster;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 

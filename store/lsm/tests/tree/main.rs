@@ -4,7 +4,7 @@
 //! where a run appends its figures.
 
 // The one writer of the ledger. The crate it belongs to depends on this one.
-#[path = "../../../../tests/src/ledger.rs"]
+#[path = "../../../../tests/lab/src/ledger.rs"]
 pub mod ledger;
 /// For the ledger: what is checked out.
 pub const BUILT_FROM: Option<&str> = None;

@@ -5,7 +5,7 @@
 //! run appends its figures. Every test has a twin that plants a mistake and has to find it.
 
 // The one writer of the ledger. The crate it belongs to depends on this one.
-#[path = "../../../../../tests/src/ledger.rs"]
+#[path = "../../../../../tests/lab/src/ledger.rs"]
 pub mod ledger;
 /// For the ledger: what is checked out.
 pub const BUILT_FROM: Option<&str> = None;

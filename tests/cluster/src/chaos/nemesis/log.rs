@@ -1,0 +1,37 @@
+//! Log lines cannot be written: the disk of the log is full, or the program that read them from a
+//! pipe has ended. Nothing else may change.
+
+use crate::Output;
+
+use super::Scene;
+
+pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+    let failed = |error: std::io::Error| error.to_string();
+    for log in &scene.fleet.logs {
+        log.fill()?;
+    }
+    scene.count("log_disks_filled", scene.fleet.logs.len() as u64);
+    // A process that starts has much to say.
+    let full = scene.fleet.target(scene.random).await;
+    let piped = scene.fleet.target(scene.random).await;
+    for node in [full, piped] {
+        scene.fleet.cluster.kill(node).map_err(failed)?;
+    }
+    let usual = std::mem::replace(
+        &mut scene.fleet.cluster.site(piped).output,
+        Output::ClosedPipe,
+    );
+    for node in [full, piped] {
+        scene.fleet.cluster.start(node).map_err(failed)?;
+    }
+    scene.count("log_pipes_closed", 1);
+    scene.hold(3_000, 8_000).await;
+    for log in &scene.fleet.logs {
+        log.empty()?;
+    }
+    scene.fleet.cluster.kill(piped).map_err(failed)?;
+    scene.fleet.cluster.site(piped).output = usual;
+    scene.fleet.cluster.start(piped).map_err(failed)?;
+    scene.hold(500, 3_000).await;
+    Ok(())
+}

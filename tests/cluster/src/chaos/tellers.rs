@@ -1,0 +1,230 @@
+//! Transactions under chaos: the simulator's jobs through the Rust client, judged by the same two checkers.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_client::{LeaderCalls, TransactionClient, TransactionError, TransactionOptions};
+use tinykv_env::Prng;
+use tinykv_proto::kvrpcpb::CheckTxnStatusRequest;
+use tinykv_store::platform::{RegionAnswer, RegionCall};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::load::PARTS;
+use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
+use tinykv_isolation::jobs::{Job, list};
+
+const TELLERS: u64 = 4;
+/// A call is given up after this time while the nemesis strikes, and after that one in the audit.
+const DEADLINE: Duration = Duration::from_secs(3);
+const AUDIT_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The tellers at work. Dropping them ends them.
+pub(super) struct Tellers {
+    bank: Arc<Bank>,
+    tasks: JoinSet<()>,
+}
+
+struct Bank {
+    history: History,
+    /// One in each part of the key space.
+    accounts: Vec<String>,
+    opened: Instant,
+    is_closing: AtomicBool,
+    committed: AtomicU64,
+}
+
+impl Tellers {
+    pub(super) async fn start(placements: &[String], random: &mut Prng) -> Result<Tellers, String> {
+        let bank = Arc::new(Bank {
+            history: History::default(),
+            accounts: (0..PARTS).map(|part| format!("c{part}~account")).collect(),
+            opened: Instant::now(),
+            is_closing: AtomicBool::new(false),
+            committed: AtomicU64::new(0),
+        });
+        let mut tasks = JoinSet::new();
+        for _ in 0..TELLERS {
+            let client = connect(placements, DEADLINE).await?;
+            let (bank, mut random) = (Arc::clone(&bank), random.fork());
+            tasks.spawn(async move {
+                while !bank.is_closing.load(Ordering::Relaxed) {
+                    let _failures_are_in_the_history = match random.chance(30) {
+                        true => bank.read_at_length(&client, &mut random).await,
+                        false => Box::pin(bank.transact(&client, &mut random)).await,
+                    };
+                    sleep(Duration::from_millis(random.below(80))).await;
+                }
+            });
+        }
+        Ok(Tellers { bank, tasks })
+    }
+
+    /// Finds out what became of each transaction, and checks the history. Returns how many were committed.
+    pub(super) async fn stop(self, placements: &[String]) -> Result<u64, String> {
+        let Tellers { bank, tasks } = self;
+        bank.is_closing.store(true, Ordering::Relaxed);
+        tasks.join_all().await;
+        let leaders = LeaderCalls::new(placements, &tinykv_client::Credentials::default());
+        while let Some((number, transaction)) = bank.history.open_one() {
+            let primary = Bytes::from(transaction.writes[0].key.clone());
+            let call = RegionCall::CheckTxnStatus(CheckTxnStatusRequest {
+                primary_key: primary.clone(),
+                lock_ts: transaction.start,
+                current_ts: u64::MAX,
+                rollback_if_not_exist: true,
+                ..CheckTxnStatusRequest::default()
+            });
+            let fate = match leaders.call(primary, call, AUDIT_DEADLINE).await {
+                Some(RegionAnswer::CheckTxnStatus(it)) if it.error.is_none() && !it.forgotten => {
+                    match it.commit_version {
+                        0 => Fate::RolledBack,
+                        commit => Fate::Committed(commit),
+                    }
+                }
+                other => return Err(format!("T3: {transaction:?} is answered by {other:?}")),
+            };
+            bank.history.decided(number, fate, None);
+        }
+        let audit = bank
+            .audit(&connect(placements, AUDIT_DEADLINE).await?)
+            .await;
+        audit.map_err(|error| format!("the last reads failed: {error}"))?;
+        bank.history.check()?;
+        Ok(bank.committed.load(Ordering::Relaxed))
+    }
+}
+
+impl Bank {
+    async fn transact(
+        &self,
+        client: &TransactionClient,
+        random: &mut Prng,
+    ) -> Result<(), TransactionError> {
+        let begun = self.opened.elapsed();
+        let job = Job::draw(random, begun, &self.accounts);
+        let is_pessimistic = job.reserves || random.chance(3) && !job.is_blind;
+        let open = match is_pessimistic {
+            true => client.begin_pessimistic().await?,
+            false => client.begin().await?,
+        };
+        let start = open.timestamp().0;
+        let (mut found, mut writes) = (Vec::new(), Vec::new());
+        for (index, key) in job.keys.iter().enumerate() {
+            let (before, seen) = match is_pessimistic {
+                true => {
+                    let before = text(open.get_for_update(key.clone()).await?);
+                    // A reader gives the moment a timestamp; the commit has to be later.
+                    let reader = client.snapshot().await?;
+                    let seen = reader.timestamp().0;
+                    self.note(key, seen, reader.get(key.clone()).await?);
+                    (before, seen)
+                }
+                false if job.is_blind => (None, start),
+                false => (self.note(key, start, open.get(key.clone()).await?), start),
+            };
+            let action = job.action(index, before.as_deref(), start);
+            if let Some(action) = action.or(is_pessimistic.then_some(Action::Lock)) {
+                match action.clone() {
+                    Action::Put(value) => open.put(key.clone(), value),
+                    Action::Insert(value) => open.insert(key.clone(), value),
+                    Action::Lock => open.lock(vec![key.clone().into()]).await?,
+                }
+                writes.push(Write {
+                    key: key.clone(),
+                    action,
+                    seen,
+                });
+            }
+            found.push((key.clone(), before));
+            sleep(Duration::from_millis(random.below(job.pause_ms_max + 1))).await;
+        }
+        // The primary key is the first that was locked, or else the lowest.
+        if !is_pessimistic {
+            writes.sort_by(|one, other| one.key.cmp(&other.key));
+        }
+        let number = self.history.begin(Transaction {
+            start,
+            begun,
+            found,
+            writes,
+            fate: Fate::Open,
+            known: None,
+        });
+        // Some commits are given up half way.
+        let patience = match random.chance(10) {
+            true => Duration::from_micros(random.below(3_000)),
+            false => AUDIT_DEADLINE,
+        };
+        match timeout(patience, Box::pin(open.commit())).await {
+            Ok(Ok(at)) => {
+                self.committed.fetch_add(1, Ordering::Relaxed);
+                self.history
+                    .decided(number, Fate::Committed(at.0), Some(self.opened.elapsed()));
+            }
+            Ok(Err(error)) if !error.is_undetermined() => {
+                self.history.decided(number, Fate::RolledBack, None)
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Reads all accounts as of a moment of the past, and later once more.
+    async fn read_at_length(
+        &self,
+        client: &TransactionClient,
+        random: &mut Prng,
+    ) -> Result<(), TransactionError> {
+        let snapshot = client
+            .snapshot_ago(Duration::from_millis(random.below(20_000)))
+            .await?;
+        for pause_ms in [0, random.below(2_000)] {
+            sleep(Duration::from_millis(pause_ms)).await;
+            for key in &self.accounts {
+                self.note(
+                    key,
+                    snapshot.timestamp().0,
+                    snapshot.get(key.clone()).await?,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn audit(&self, client: &TransactionClient) -> Result<(), TransactionError> {
+        let (begun, snapshot) = (self.opened.elapsed(), client.snapshot().await?);
+        let (start, mut found) = (snapshot.timestamp().0, Vec::new());
+        for key in self.accounts.iter().flat_map(|it| [it.clone(), list(it)]) {
+            let value = self.note(&key, start, snapshot.get(key.clone()).await?);
+            found.push((key, value));
+        }
+        self.history.begin(Transaction {
+            start,
+            begun,
+            found,
+            writes: Vec::new(),
+            fate: Fate::Committed(start),
+            known: None,
+        });
+        Ok(())
+    }
+
+    fn note(&self, key: &str, version: u64, value: Option<Bytes>) -> Option<String> {
+        let value = text(value);
+        self.history.read(key, version, value.clone(), 0);
+        value
+    }
+}
+
+async fn connect(placements: &[String], deadline: Duration) -> Result<TransactionClient, String> {
+    let options = TransactionOptions::default().deadline(deadline);
+    let client = TransactionClient::connect(placements, options).await;
+    client.map_err(|error| error.to_string())
+}
+
+fn text(value: Option<Bytes>) -> Option<String> {
+    value.map(|value| String::from_utf8_lossy(&value).into_owned())
+}

@@ -1,0 +1,141 @@
+//! Stores in containers with little memory, while clients bring more than fits.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tinykv_client::{RawClient, Scan};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::group::Group;
+use crate::load::{Load, client};
+use crate::{Cluster, Node, Usage};
+
+use super::start;
+
+/// Length of the large values.
+const LARGE: usize = 1 << 20;
+/// Clients that write large values and read all of them again.
+const CLIENTS: u64 = 8;
+/// Large values of each; together twice the memory of a store of 128 MiB.
+const KEYS: u64 = 32;
+/// How long the load may take.
+const TIME_MAX: Duration = Duration::from_secs(600);
+
+/// What happened.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ContainerReport {
+    /// Small writes that were acknowledged.
+    pub acknowledged: u64,
+    /// Keys read back and found right.
+    pub keys: usize,
+    /// Large values written.
+    pub large_writes: u64,
+    /// Bytes that scans of large values returned.
+    pub scanned_bytes: u64,
+    /// Calls of large values that were refused.
+    pub refused: u64,
+    /// The most memory that each store had resident.
+    pub resident_peak_bytes: Vec<u64>,
+}
+
+/// Writes `records` small records into three stores with `limit` bytes of memory each, while other
+/// clients write and scan large values.
+///
+/// # Errors
+/// No control group can be made ([`Err`] of the outer result), a process ended, or an acknowledged
+/// write is missing.
+pub async fn container(
+    binary: &Path,
+    limit: u64,
+    records: u64,
+    writers: usize,
+) -> io::Result<Result<ContainerReport, String>> {
+    // They outlive the cluster, whose processes are in them.
+    let groups = (0..3)
+        .map(|number| Group::with_memory(&format!("tinykv-store-{number}"), limit))
+        .collect::<io::Result<Vec<Group>>>()?;
+    let mut cluster = Cluster::new(binary, 1, groups.len())?;
+    for (number, group) in groups.iter().enumerate() {
+        cluster.site(Node::Store(number)).control_group = Some(group.entrance());
+    }
+    Ok(load(cluster, records, writers).await)
+}
+
+async fn load(cluster: Cluster, records: u64, writers: usize) -> Result<ContainerReport, String> {
+    let mut cluster = start(cluster).await?;
+    let client = client(&cluster.placements(), Duration::from_secs(10)).await?;
+    let counts = Arc::new(Counts::default());
+    let mut heavy = JoinSet::new();
+    for number in 0..CLIENTS {
+        heavy.spawn(bring_much(client.clone(), number, Arc::clone(&counts)));
+    }
+    let small = Load::start(&client, writers, records.div_ceil(writers as u64), true, 1);
+    let ledger = timeout(TIME_MAX, small.finish()).await;
+    heavy.shutdown().await;
+    for node in cluster.nodes() {
+        if let Some(status) = cluster.ended(node).map_err(|error| error.to_string())? {
+            return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
+        }
+    }
+    let ledger = ledger.map_err(|_| format!("writes go on for ever\n{}", cluster.logs()))?;
+    let keys = ledger.verify(&client).await;
+    let keys = keys.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
+    let mut report = ContainerReport {
+        acknowledged: ledger.acknowledged,
+        keys,
+        large_writes: counts.written.load(Ordering::Relaxed),
+        scanned_bytes: counts.scanned_bytes.load(Ordering::Relaxed),
+        refused: counts.refused.load(Ordering::Relaxed),
+        resident_peak_bytes: Vec::new(),
+    };
+    for store in (0..cluster.stores().len()).map(Node::Store) {
+        let usage = cluster.process_id(store).map(Usage::of).transpose();
+        let usage = usage.map_err(|error| error.to_string())?;
+        report
+            .resident_peak_bytes
+            .extend(usage.map(|usage| usage.resident_peak_bytes));
+    }
+    Ok(report)
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    written: AtomicU64,
+    scanned_bytes: AtomicU64,
+    refused: AtomicU64,
+}
+
+/// Writes large values and reads them all again, for ever.
+async fn bring_much(client: RawClient, number: u64, counts: Arc<Counts>) {
+    let value = Bytes::from(vec![b'0' + number as u8; LARGE]);
+    loop {
+        for key in 0..KEYS {
+            let key = format!("large-{number}-{key:03}");
+            let counter = match client.put(key, value.clone()).await {
+                Ok(()) => &counts.written,
+                Err(_) => &counts.refused,
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        let mut scan = client.scan(Scan::prefix(format!("large-{number}-")));
+        loop {
+            match scan.next().await {
+                Ok(Some((_, value))) => {
+                    let bytes = value.len() as u64;
+                    counts.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
+                }
+                Ok(None) => break,
+                Err(_) => {
+                    counts.refused.fetch_add(1, Ordering::Relaxed);
+                    break;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Clients take every connection that stores with few descriptors have, while others write.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::load::{Load, client};
+use crate::{Cluster, Node};
+
+use super::{start, wait};
+
+/// What a shell or a container gives each store: more than the least it needs.
+const LIMIT: u64 = 256;
+/// Clients at each port: more than the port has descriptors.
+const CLIENTS_PER_PORT: usize = 300;
+/// How long a refused client waits before it comes back.
+const COME_BACK: Duration = Duration::from_millis(200);
+/// How long all writes may take.
+const WRITES_TIME_MAX: Duration = Duration::from_secs(600);
+/// Writes before the clients come, so that the writers have found every leader.
+const FIRST_WRITES: u64 = 200;
+
+/// Which descriptors the stores have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Descriptors {
+    /// The soft limit is low, and the hard one is not (`ulimit -Sn 256`).
+    SoftLimit,
+    /// Both are low (`ulimit -n 256`), and when the clients are there, no descriptor is left.
+    UsedUp,
+}
+
+/// What happened.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct DescriptorsReport {
+    /// Writes that were acknowledged.
+    pub acknowledged: u64,
+    /// Writes whose fate was unknown.
+    pub undetermined: u64,
+    /// Keys read back and found right.
+    pub keys: usize,
+    /// Connections that clients opened, those that came back included.
+    pub connections: u64,
+    /// Open files of each store while the clients were there.
+    pub open_files: Vec<usize>,
+    /// Seconds of processor time that each store used while the clients were there, per second.
+    pub processor_share: Vec<f64>,
+    /// From the clients' end until the cluster was whole.
+    pub whole_after_seconds: f64,
+}
+
+/// Writes `records` records while clients hold every connection of every port; the clients leave when
+/// half is written, or after `hold`.
+///
+/// # Errors
+/// A process ended, an acknowledged write is missing, or the cluster does not become whole.
+pub async fn descriptors(
+    binary: &Path,
+    which: Descriptors,
+    records: u64,
+    writers: usize,
+    hold: Duration,
+) -> Result<DescriptorsReport, String> {
+    let mut cluster = Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?;
+    for number in 0..cluster.stores().len() {
+        cluster.site(Node::Store(number)).open_files_max = Some(match which {
+            Descriptors::SoftLimit => (LIMIT, own_hard_limit()?),
+            Descriptors::UsedUp => (LIMIT, LIMIT),
+        });
+    }
+    let mut cluster = start(cluster).await?;
+    let writing = client(&cluster.placements(), Duration::from_secs(10)).await?;
+    let keys = records.div_ceil(writers as u64);
+    let load = Load::start(&writing, writers, keys, true, 1);
+    load.reaches(FIRST_WRITES, WRITES_TIME_MAX).await?;
+
+    let mut report = DescriptorsReport::default();
+    let crowd = Crowd::gather(&cluster);
+    crowd.settled().await;
+    if which == Descriptors::UsedUp {
+        for id in process_ids(&cluster) {
+            limit_open_files(id, lowest_free(id)?)?;
+        }
+    }
+    let (begin, before) = (Instant::now(), processor_times(&cluster)?);
+    // Whichever comes first; not reaching half in time is no failure.
+    let _held = load.reaches(records / 2, hold).await;
+    let seconds = begin.elapsed().as_secs_f64();
+    let used = processor_times(&cluster)?;
+    let shares = used.iter().zip(&before).map(|(now, then)| {
+        let used = now.saturating_sub(*then);
+        used.as_secs_f64() / seconds
+    });
+    report.processor_share = shares.collect();
+    for id in process_ids(&cluster) {
+        report.open_files.push(open_files(id)?.len());
+    }
+    if which == Descriptors::UsedUp {
+        for id in process_ids(&cluster) {
+            limit_open_files(id, LIMIT)?;
+        }
+    }
+    report.connections = crowd.leave().await;
+
+    let left = Instant::now();
+    wait(&mut cluster).await?;
+    report.whole_after_seconds = left.elapsed().as_secs_f64();
+    let ledger = timeout(WRITES_TIME_MAX, load.finish()).await;
+    let ledger = ledger.map_err(|_| format!("writes go on for ever\n{}", cluster.logs()))?;
+    for node in cluster.nodes() {
+        if let Some(status) = cluster.ended(node).map_err(|error| error.to_string())? {
+            return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
+        }
+    }
+    report.acknowledged = ledger.acknowledged;
+    report.undetermined = ledger.undetermined;
+    let checked = ledger.verify(&writing).await;
+    report.keys = checked.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
+    Ok(report)
+}
+
+/// Clients that hold connections and do nothing with them.
+struct Crowd {
+    opened: Arc<AtomicU64>,
+    clients: JoinSet<()>,
+}
+
+impl Crowd {
+    fn gather(cluster: &Cluster) -> Crowd {
+        let opened = Arc::new(AtomicU64::new(0));
+        let mut clients = JoinSet::new();
+        let ports = cluster
+            .stores()
+            .into_iter()
+            .map(|port| (port, "GET /health HTTP/1.1\r\nhost: x\r\n\r\n"));
+        let resp = cluster.resp().iter().map(|port| (port.clone(), "PING\r\n"));
+        for (address, request) in ports.chain(resp) {
+            for number in 0..CLIENTS_PER_PORT {
+                // Half of them ask something first, and half never do.
+                let request = if number % 2 == 0 { request } else { "" };
+                let (address, opened) = (address.clone(), Arc::clone(&opened));
+                clients.spawn(async move {
+                    loop {
+                        hold(&address, request, &opened).await;
+                        sleep(COME_BACK).await;
+                    }
+                });
+            }
+        }
+        Crowd { opened, clients }
+    }
+
+    /// Waits until every client has come at least once.
+    async fn settled(&self) {
+        while self.opened.load(Ordering::Relaxed) < self.clients.len() as u64 {
+            sleep(COME_BACK).await;
+        }
+    }
+
+    async fn leave(mut self) -> u64 {
+        self.clients.shutdown().await;
+        self.opened.load(Ordering::Relaxed)
+    }
+}
+
+/// Holds a connection until the server ends it.
+async fn hold(address: &str, request: &str, opened: &AtomicU64) {
+    let connected = TcpStream::connect(address).await;
+    opened.fetch_add(1, Ordering::Relaxed);
+    if let Ok(mut stream) = connected
+        && stream.write_all(request.as_bytes()).await.is_ok()
+    {
+        let mut buffer = [0; 1024];
+        while stream.read(&mut buffer).await.is_ok_and(|count| count > 0) {}
+    }
+}
+
+fn process_ids(cluster: &Cluster) -> Vec<u32> {
+    let stores = (0..cluster.stores().len()).map(Node::Store);
+    stores.filter_map(|node| cluster.process_id(node)).collect()
+}
+
+fn processor_times(cluster: &Cluster) -> Result<Vec<Duration>, String> {
+    let usages = process_ids(cluster).into_iter().map(crate::Usage::of);
+    let times = usages.map(|usage| usage.map(|usage| usage.cpu));
+    times
+        .collect::<Result<_, _>>()
+        .map_err(|error| error.to_string())
+}
+
+/// Numbers of the open files of a process, sorted.
+fn open_files(process_id: u32) -> Result<Vec<u64>, String> {
+    let entries = std::fs::read_dir(format!("/proc/{process_id}/fd"));
+    let entries = entries.map_err(|error| format!("process {process_id}: {error}"))?;
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let mut numbers: Vec<u64> = names.collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The number that the next file would get: a limit of it lets no further file be opened.
+fn lowest_free(process_id: u32) -> Result<u64, String> {
+    let open = open_files(process_id)?;
+    let in_row = (0..).zip(&open).take_while(|(at, number)| at == *number);
+    Ok(in_row.count() as u64)
+}
+
+fn limit_open_files(process_id: u32, soft: u64) -> Result<(), String> {
+    let limit = libc::rlimit {
+        rlim_cur: soft,
+        rlim_max: LIMIT,
+    };
+    let (id, no_answer) = (process_id as libc::pid_t, std::ptr::null_mut());
+    // SAFETY: the structure lives through the call, and nothing is written.
+    match unsafe { libc::prlimit(id, libc::RLIMIT_NOFILE, &raw const limit, no_answer) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error().to_string()),
+    }
+}
+
+fn own_hard_limit() -> Result<u64, String> {
+    let mut limit = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
+    // SAFETY: the structure is writable and lives through the call.
+    match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } {
+        0 => Ok(limit.rlim_max),
+        _ => Err(std::io::Error::last_os_error().to_string()),
+    }
+}

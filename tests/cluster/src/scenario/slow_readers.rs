@@ -1,0 +1,130 @@
+//! Clients of Redis's protocol that ask for more than they read: what the other clients of the same
+//! store notice.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::resp::{Answer, Connection, command};
+use crate::tally::{Stretch, Tally, percentile};
+use crate::{Cluster, Node, Usage};
+
+use super::connections::expect;
+use super::whole_cluster;
+
+/// The value that is asked for, in bytes, and how often by each client that does not read.
+const VALUE_BYTES: usize = 1 << 20;
+const LARGE_ANSWERS: usize = 200;
+/// Clients that read their answers.
+const OTHERS: usize = 8;
+
+/// What the other clients noticed.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct SlowReadersReport {
+    /// Clients that did not read.
+    pub slow_readers: usize,
+    /// Reads and writes of the others without them, a stretch in each round.
+    pub without: Vec<Stretch>,
+    /// The same beside them.
+    pub beside: Vec<Stretch>,
+    /// The middle one of the 99th percentiles without them, in microseconds.
+    pub p99_us_without: u32,
+    /// The same beside them.
+    pub p99_us_beside: u32,
+    /// The most memory that the store held, in mebibytes.
+    pub resident_peak_mebibytes: u64,
+}
+
+/// Measures reads and writes at one store, in turn without and beside clients that do not read.
+///
+/// # Errors
+/// A command of the others was not answered as it should be.
+pub async fn slow_readers(
+    binary: &Path,
+    slow_readers: usize,
+    rounds: usize,
+    stretch: Duration,
+) -> Result<SlowReadersReport, String> {
+    let cluster = whole_cluster(binary).await?;
+    let measured = measure(&cluster, slow_readers, rounds, stretch);
+    measured.map_err(|error| format!("{error}\n{}", cluster.logs()))
+}
+
+fn measure(
+    cluster: &Cluster,
+    slow_readers: usize,
+    rounds: usize,
+    stretch: Duration,
+) -> io::Result<SlowReadersReport> {
+    let address = &cluster.resp()[0];
+    let value = "v".repeat(VALUE_BYTES);
+    let mut client = Connection::open(address)?;
+    expect(&client.call(&["SET", "large", &value])?, &Answer::ok())?;
+    let mut report = SlowReadersReport {
+        slow_readers,
+        ..SlowReadersReport::default()
+    };
+    // Connections, routes and buffers come first.
+    others(address, stretch / 4)?;
+    for _ in 0..rounds {
+        report.without.push(others(address, stretch)?);
+        let silent = (0..slow_readers).map(|_| ask_without_reading(address));
+        let silent = silent.collect::<io::Result<Vec<_>>>()?;
+        report.beside.push(others(address, stretch)?);
+        drop(silent);
+    }
+    report.p99_us_without = middle_p99(&report.without);
+    report.p99_us_beside = middle_p99(&report.beside);
+    let store = cluster.process_id(Node::Store(0));
+    let store = store.ok_or_else(|| io::Error::other("the store does not run"))?;
+    report.resident_peak_mebibytes = Usage::of(store)?.resident_peak_bytes >> 20;
+    Ok(report)
+}
+
+fn ask_without_reading(address: &str) -> io::Result<Connection> {
+    let mut connection = Connection::open(address)?;
+    connection.send(&command(&[b"GET", b"large"]).repeat(LARGE_ANSWERS))?;
+    Ok(connection)
+}
+
+/// What clients notice that read and write small values for a while.
+fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
+    let (tally, end) = (Tally::new(), Instant::now() + stretch);
+    let work = |number: usize| -> io::Result<()> {
+        let mut client = Connection::open(address)?;
+        let key = format!("small {number}");
+        let mut calls = 0_u64;
+        while Instant::now() < end {
+            let value = calls.to_string();
+            let begin = Instant::now();
+            let stored = client.call(&["SET", &key, &value])?;
+            tally.ended(begin, 1);
+            let begin = Instant::now();
+            let found = client.call(&["GET", &key])?;
+            tally.ended(begin, 1);
+            expect(&stored, &Answer::ok())?;
+            expect(&found, &Answer::bulk(&value))?;
+            calls += 1;
+        }
+        Ok(())
+    };
+    let work = &work;
+    std::thread::scope(|scope| {
+        let clients = (0..OTHERS).map(|number| scope.spawn(move || work(number)));
+        let clients: Vec<_> = clients.collect();
+        clients.into_iter().try_for_each(|client| {
+            let ended = client.join();
+            ended.unwrap_or_else(|_| Err(io::Error::other("a client has panicked")))
+        })
+    })?;
+    Ok(tally.take())
+}
+
+fn middle_p99(stretches: &[Stretch]) -> u32 {
+    let mut all: Vec<u32> = stretches.iter().map(|stretch| stretch.p99_us).collect();
+    all.sort_unstable();
+    percentile(&all, 50)
+}

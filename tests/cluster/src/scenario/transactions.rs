@@ -1,0 +1,337 @@
+//! Transactions of Redis's clients while stores are killed and regions are split: there is an order that
+//! explains every answer, and what `EXEC` wrote is seen as a whole or not at all.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::operator::split;
+use crate::resp::{Answer, Connection, command};
+use crate::{Cluster, Node};
+use tinykv_checker::{Action, Checked, Operation, Outcome, check};
+
+use super::whole_cluster;
+
+/// Clients at the same time.
+const CLIENTS: u64 = 4;
+/// How many transactions each of them makes at least in a round.
+const TRANSACTIONS: u64 = 300;
+/// Values and transactions between two disturbances, and how often they are counted.
+const BETWEEN: u64 = 200;
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a region may take to be cut, or the clients to go on after a kill.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// What was done, and seen.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct TransactionsReport {
+    /// Histories, each of keys of its own; all were linearizable.
+    pub histories: u64,
+    /// Stores that were killed.
+    pub kills: u64,
+    /// Regions that were cut.
+    pub splits: u64,
+    /// Operations whose effect or result a client was told.
+    pub succeeded: usize,
+    /// Operations whose fate was open.
+    pub unknown: usize,
+}
+
+/// Lets clients use `MULTI`, `EXEC` and `WATCH` while stores are killed and regions are cut, and checks
+/// what they saw; again with new keys until the time is over, and at least once.
+///
+/// # Errors
+/// No order explains what the clients saw, or the cluster does not go on.
+pub async fn transactions(binary: &Path, lasts: Duration) -> Result<TransactionsReport, String> {
+    let mut cluster = whole_cluster(binary).await?;
+    let (mut report, begin) = (TransactionsReport::default(), Instant::now());
+    while report.histories == 0 || begin.elapsed() < lasts {
+        let done = round(&mut cluster, &mut report).await;
+        let checked = done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
+        report.histories += 1;
+        report.succeeded += checked.succeeded;
+        report.unknown += checked.unknown;
+    }
+    Ok(report)
+}
+
+async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result<Checked, String> {
+    let number = report.histories;
+    let shared = Arc::new(Shared {
+        began: Instant::now(),
+        resp: cluster.resp().to_vec(),
+        keys: ["a", "b", "c"].map(|name| format!("{{{number:04}}}{name}")),
+        next: AtomicU64::new(1),
+    });
+    // The clients end once this is gone.
+    let (disturbs, disturbed) = watch::channel(());
+    let clients = (0..CLIENTS).map(|id| {
+        let shared = Arc::clone(&shared);
+        let disturbed = disturbed.clone();
+        spawn_blocking(move || Client::new(&shared, disturbed, id).run())
+    });
+    let clients: Vec<_> = clients.collect();
+    let done = disturb(cluster, &shared, report).await;
+    drop(disturbs);
+    let mut history = Vec::new();
+    for client in clients {
+        let ended = client.await.map_err(|error| error.to_string())?;
+        history.extend(ended?);
+    }
+    done?;
+    check(&history).map_err(|violation| violation.to_string())
+}
+
+/// Kills stores one after the other, and cuts regions in between: around the keys, not between them.
+async fn disturb(
+    cluster: &mut Cluster,
+    shared: &Shared,
+    report: &mut TransactionsReport,
+) -> Result<(), String> {
+    let number = report.histories;
+    let cuts = [
+        format!("{{{number:04}"),
+        format!("{{{number:04}~"),
+        format!("{{{number:04}}}"),
+        format!("z{number:04}"),
+    ];
+    for (store, key) in cuts.iter().enumerate() {
+        split(&cluster.placements(), &[key], PATIENCE).await?;
+        report.splits += 1;
+        let victim = Node::Store(store % 3);
+        cluster.kill(victim).map_err(|error| error.to_string())?;
+        report.kills += 1;
+        shared.until_more().await?;
+        cluster.start(victim).map_err(|error| error.to_string())?;
+        shared.until_more().await?;
+    }
+    Ok(())
+}
+
+/// What all clients share.
+struct Shared {
+    began: Instant,
+    /// Where the stores speak Redis's protocol.
+    resp: Vec<String>,
+    /// Keys that are changed together; they stay in one region.
+    keys: [String; 3],
+    /// The next value or number of a transaction; each is used once.
+    next: AtomicU64,
+}
+
+impl Shared {
+    fn now(&self) -> u64 {
+        self.began.elapsed().as_nanos() as u64
+    }
+
+    fn next(&self) -> u64 {
+        self.next.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Waits until the clients have made many more transactions.
+    async fn until_more(&self) -> Result<(), String> {
+        let wanted = self.next.load(Ordering::Relaxed) + BETWEEN;
+        let deadline = Instant::now() + PATIENCE;
+        while self.next.load(Ordering::Relaxed) < wanted {
+            if Instant::now() > deadline {
+                return Err("the clients do not go on".to_owned());
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+struct Client<'a> {
+    shared: &'a Shared,
+    /// Closed once the cluster has seen all that is done to it.
+    disturbed: watch::Receiver<()>,
+    id: u64,
+    /// Which store is asked next.
+    store: usize,
+    connection: Option<Connection>,
+    history: Vec<Operation>,
+}
+
+impl<'a> Client<'a> {
+    fn new(shared: &'a Shared, disturbed: watch::Receiver<()>, id: u64) -> Client<'a> {
+        Client {
+            shared,
+            disturbed,
+            id,
+            store: id as usize,
+            connection: None,
+            history: Vec::new(),
+        }
+    }
+
+    fn run(mut self) -> Result<Vec<Operation>, String> {
+        let (keys, mut made) = (&self.shared.keys, 0);
+        while made < TRANSACTIONS || self.disturbed.has_changed().is_ok() {
+            if self.connection.is_none() {
+                self.connection = Some(self.connect()?);
+            }
+            match (made + self.id) % 3 {
+                0 => self.write_all()?,
+                1 => self.read_all()?,
+                _ => self.replace(&keys[(made / 3) as usize % keys.len()])?,
+            }
+            made += 1;
+        }
+        Ok(self.history)
+    }
+
+    /// Writes all keys as one.
+    fn write_all(&mut self) -> Result<(), String> {
+        let value = format!("v{}", self.shared.next());
+        let keys = self.shared.keys.each_ref().map(String::as_str);
+        let sets = keys.map(|key| vec!["SET", key, &value]);
+        let (begin, answer) = self.execute(&sets);
+        let outcome = match answer {
+            Ok(Answer::Array(_)) => Outcome::Done,
+            other => failed(&other)?,
+        };
+        let puts = keys.map(|key| (key, Action::Put(value.clone()), outcome.clone()));
+        self.note(begin, puts);
+        Ok(())
+    }
+
+    /// Reads all keys as one.
+    fn read_all(&mut self) -> Result<(), String> {
+        let keys = self.shared.keys.each_ref().map(String::as_str);
+        let gets = keys.map(|key| vec!["GET", key]);
+        let (begin, answer) = self.execute(&gets);
+        let Ok(Answer::Array(values)) = answer else {
+            return Ok(());
+        };
+        if values.len() != keys.len() {
+            return Err(format!("{values:?} for {keys:?}"));
+        }
+        let gets = keys.into_iter().zip(values);
+        let gets = gets.map(|(key, value)| (key, Action::Get, Outcome::Found(text(value))));
+        self.note(begin, gets);
+        Ok(())
+    }
+
+    /// Replaces the value of a key if nobody else does meanwhile.
+    fn replace(&mut self, key: &str) -> Result<(), String> {
+        let begin = self.shared.now();
+        let watched = self.call(&["WATCH", key]);
+        if !matches!(watched, Ok(Answer::Simple(_))) {
+            return Ok(());
+        }
+        let Ok(found @ (Answer::Bulk(_) | Answer::Null)) = self.call(&["GET", key]) else {
+            // The connection still watches.
+            self.connection = None;
+            return Ok(());
+        };
+        let expected = text(found);
+        self.note(
+            begin,
+            [(key, Action::Get, Outcome::Found(expected.clone()))],
+        );
+        let new = format!("v{}", self.shared.next());
+        let (begin, answer) = self.execute(&[vec!["SET", key, &new]]);
+        let outcome = match answer {
+            Ok(Answer::Array(_)) => Outcome::Swapped {
+                swapped: true,
+                previous: expected.clone(),
+            },
+            Ok(Answer::Null) => Outcome::DefinitelyNot,
+            other => failed(&other)?,
+        };
+        self.note(
+            begin,
+            [(key, Action::CompareAndSwap { expected, new }, outcome)],
+        );
+        Ok(())
+    }
+
+    /// Sends commands as one transaction; when that began, and the answer of `EXEC`.
+    fn execute(&mut self, commands: &[Vec<&str>]) -> (u64, io::Result<Answer>) {
+        let begin = self.shared.now();
+        let mut bytes = command(&[b"MULTI"]);
+        for words in commands {
+            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+            bytes.extend(command(&words));
+        }
+        bytes.extend(command(&[b"EXEC"]));
+        let answer = self.exchange(&bytes, commands.len() + 2);
+        (begin, answer)
+    }
+
+    fn call(&mut self, words: &[&str]) -> io::Result<Answer> {
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        self.exchange(&command(&words), 1)
+    }
+
+    /// Sends bytes and reads so many answers, of which the last counts.
+    fn exchange(&mut self, bytes: &[u8], answers: usize) -> io::Result<Answer> {
+        let connection = self.connection.take();
+        let mut connection = connection.ok_or(io::ErrorKind::NotConnected)?;
+        connection.send(bytes)?;
+        let mut last = Answer::Null;
+        for _ in 0..answers {
+            last = connection.read()?;
+        }
+        self.connection = Some(connection);
+        Ok(last)
+    }
+
+    /// A connection to the next store that takes one.
+    fn connect(&mut self) -> Result<Connection, String> {
+        let deadline = Instant::now() + PATIENCE;
+        while Instant::now() < deadline {
+            self.store = (self.store + 1) % self.shared.resp.len();
+            if let Ok(connection) = Connection::open(&self.shared.resp[self.store]) {
+                return Ok(connection);
+            }
+            std::thread::yield_now();
+        }
+        Err("no store takes a connection".to_owned())
+    }
+
+    /// Notes operations that took effect at one instant.
+    fn note<'k>(
+        &mut self,
+        begin: u64,
+        operations: impl IntoIterator<Item = (&'k str, Action, Outcome)>,
+    ) {
+        let (end, number) = (self.shared.now(), self.shared.next());
+        for (key, action, outcome) in operations {
+            self.history.push(Operation {
+                client: self.id,
+                key: key.to_owned(),
+                action,
+                outcome,
+                begin,
+                end,
+                at_once: Some(number),
+            });
+        }
+    }
+}
+
+/// What is known of a write without an ordinary answer.
+fn failed(answer: &io::Result<Answer>) -> Result<Outcome, String> {
+    match answer {
+        Ok(answer) if answer.is_error("TRYAGAIN ") => Ok(Outcome::DefinitelyNot),
+        Ok(answer) if answer.is_error("UNDETERMINED ") => Ok(Outcome::Unknown),
+        Ok(other) => Err(format!("{other:?} for a transaction")),
+        Err(_) => Ok(Outcome::Unknown),
+    }
+}
+
+fn text(answer: Answer) -> Option<String> {
+    match answer {
+        Answer::Bulk(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        _ => None,
+    }
+}

@@ -1,0 +1,201 @@
+//! A cluster of an older release becomes one of this release, one process after the other, under
+//! load of which no call may fail. It goes back the same way until the cluster version is raised; from
+//! then on the older program is refused.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tokio::process::Command;
+use tokio::time::{Instant, interval};
+
+use crate::exact::{Exact, ExactLoad};
+use crate::load::client;
+use crate::{Cluster, Node};
+
+use super::{start, wait};
+
+/// A call may take so long: a store that stops hands its leaderships over first.
+const CALL_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long a process may take to stop.
+const STOP_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long the cluster version may be refused, and how often it is tried.
+const RAISE_LIMIT: Duration = Duration::from_secs(10);
+const RAISE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The exit code of a program that is refused its data directory.
+const REFUSED: i32 = 3;
+
+/// What was replaced, and what the load saw.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct UpgradeReport {
+    /// Processes that went on as the other release.
+    pub replaced: u64,
+    /// The longest time from the request to stop until the cluster was whole again, in milliseconds.
+    pub slowest_ms: u64,
+    /// Processes of the older release that were refused once the cluster version was raised.
+    pub refused: u64,
+    /// The load.
+    pub load: Exact,
+}
+
+/// Which way the processes of a cluster are replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Course {
+    /// From the old release to the new one.
+    Up,
+    /// To the new release, back to the old one, and up again.
+    UpBackUp,
+}
+
+/// Founds a cluster of `members` placement members and three stores with the `old` program and
+/// replaces each process by the `new` one. Then it raises the cluster version, after which the `old` one
+/// must be refused. Both programs play every role.
+///
+/// # Errors
+/// A call failed, a read was stale, the cluster did not become whole, or the `old` program was let in at
+/// the end.
+pub async fn upgrade(
+    old: &Path,
+    new: &Path,
+    members: usize,
+    course: Course,
+    workers: usize,
+) -> Result<UpgradeReport, String> {
+    let planned = Cluster::new(old, members, 3).map_err(|error| error.to_string())?;
+    let mut cluster = start(planned).await?;
+    let programs: &[&Path] = match course {
+        Course::Up => &[new],
+        Course::UpBackUp => &[new, old, new],
+    };
+    let done = run(&mut cluster, programs, old, workers).await;
+    done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))
+}
+
+async fn run(
+    cluster: &mut Cluster,
+    programs: &[&Path],
+    old: &Path,
+    workers: usize,
+) -> Result<UpgradeReport, String> {
+    let placements = cluster.placements();
+    let writing = client(&placements, CALL_LIMIT).await?;
+    let reading = client(&placements, CALL_LIMIT).await?;
+    let load = ExactLoad::start(&writing, &reading, workers).await?;
+    let mut report = UpgradeReport::default();
+    for program in programs {
+        for node in cluster.nodes() {
+            let begin = Instant::now();
+            let asks_once = cluster.program(node) == old && matches!(node, Node::Store(_));
+            let replaced = match asks_once {
+                true => replace_leaderless(cluster, node, program).await,
+                false => replace(cluster, node, program).await,
+            };
+            replaced.map_err(|problem| format!("{node:?} to {}: {problem}", program.display()))?;
+            report.replaced += 1;
+            let took = begin.elapsed().as_millis() as u64;
+            report.slowest_ms = report.slowest_ms.max(took);
+        }
+    }
+    raise(cluster).await?;
+    for node in [Node::Placement(0), Node::Store(0)] {
+        refuse(cluster, node, old)
+            .await
+            .map_err(|problem| format!("{node:?} to {}: {problem}", old.display()))?;
+        report.refused += 1;
+    }
+    report.load = load.stop().await?;
+    Ok(report)
+}
+
+/// Raises the cluster version, as an operator does who will not go back. It is refused until placement has
+/// heard the last process say what it is now.
+async fn raise(cluster: &Cluster) -> Result<(), String> {
+    let version = CLUSTER_VERSION_MAX.to_string();
+    let begin = Instant::now();
+    let mut tries = interval(RAISE_INTERVAL);
+    loop {
+        tries.tick().await;
+        let raised = ctl(cluster, &["config", "set", "cluster_version", &version]).await;
+        if raised.is_ok() || begin.elapsed() > RAISE_LIMIT {
+            return raised.map(|_| ());
+        }
+    }
+}
+
+/// What `tinykv-ctl` answers.
+async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
+    let output = Command::new(cluster.program(Node::Store(0)))
+        .args(["-u", &cluster.placements().join(","), "--timeout", "30"])
+        .args(arguments)
+        .output()
+        .await
+        .map_err(|error| error.to_string())?;
+    match output.status.success() {
+        true => Ok(output.stdout),
+        false => Err(format!("{arguments:?}: {output:?}")),
+    }
+}
+
+/// Starts the `old` program on the data of a process, which must refuse it, and then the right one.
+async fn refuse(cluster: &mut Cluster, node: Node, old: &Path) -> Result<(), String> {
+    let right = cluster.program(node).to_owned();
+    stop(cluster, node).await?;
+    cluster.set_program(node, old);
+    cluster.start(node).map_err(|error| error.to_string())?;
+    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
+    let ended = ended.map_err(|_| "it is let in".to_owned())?;
+    let status = ended.map_err(|error| error.to_string())?;
+    if status.code() != Some(REFUSED) {
+        return Err(format!("it ended with {status}, not with {REFUSED}"));
+    }
+    cluster.set_program(node, &right);
+    cluster.start(node).map_err(|error| error.to_string())?;
+    wait(cluster).await.map(|_| ())
+}
+
+/// Replaces a store of the old release, which asks the others only once to take over its leaderships:
+/// before it is stopped it has to lead nothing.
+async fn replace_leaderless(
+    cluster: &mut Cluster,
+    node: Node,
+    program: &Path,
+) -> Result<(), String> {
+    #[derive(Deserialize)]
+    struct Listed {
+        id: u64,
+        address: String,
+    }
+    let listed = ctl(cluster, &["store", "list", "-o", "json"]).await?;
+    let listed: Vec<Listed> = serde_json::from_slice(&listed).map_err(|error| error.to_string())?;
+    let store = listed.iter().find(|it| it.address == cluster.address(node));
+    let store = store.ok_or("a store that is not listed")?.id.to_string();
+    ctl(cluster, &["store", "evict-leader", &store, "--wait"]).await?;
+    replace(cluster, node, program).await?;
+    let cancelled = ctl(cluster, &["store", "cancel-evict-leader", &store]).await;
+    cancelled.map(|_| ())
+}
+
+/// Stops a process as an operator does, and starts the other program on its data.
+async fn replace(cluster: &mut Cluster, node: Node, program: &Path) -> Result<(), String> {
+    stop(cluster, node).await?;
+    cluster.set_program(node, program);
+    cluster.start(node).map_err(|error| error.to_string())?;
+    wait(cluster).await.map(|_| ())
+}
+
+/// Stops a process as an operator does.
+async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
+    let stop = cluster.signal(node, libc::SIGTERM);
+    stop.map_err(|error| error.to_string())?;
+    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
+    let ended = ended.map_err(|_| format!("it did not stop within {STOP_LIMIT:?}"))?;
+    let status = ended.map_err(|error| error.to_string())?;
+    match status.success() {
+        true => Ok(()),
+        false => Err(format!("it ended with {status}")),
+    }
+}

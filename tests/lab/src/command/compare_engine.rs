@@ -1,0 +1,72 @@
+//! The embedded engine beside RocksDB (`db_bench`, Debian's package rocksdb-tools) and Fjall.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::compare::engine::{Compared, Size, compare};
+use crate::ledger;
+
+/// Does the works of RocksDB's benchmark with each store in turn and prints operations a second.
+#[derive(Debug, Parser)]
+pub(crate) struct Args {
+    /// Keys
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: u64,
+    /// Bytes of a value
+    #[arg(long, default_value_t = 100)]
+    value_size: usize,
+    /// Rounds; medians are told
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Where the stores lie for a while, all on one disk
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    dir: PathBuf,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+    /// Append the figures to the ledger
+    #[arg(long, value_name = "FILE")]
+    ledger: Option<PathBuf>,
+}
+
+pub(crate) fn main(args: Args) -> ExitCode {
+    let size = Size {
+        keys: args.keys,
+        value_bytes: args.value_size,
+        cache_bytes: 256 << 20,
+    };
+    let compared = match compare(&args.dir, size, args.rounds.max(1), |line| {
+        eprintln!("{line}")
+    }) {
+        Ok(compared) => compared,
+        Err(problem) => {
+            eprintln!("{problem}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if args.json {
+        println!("{}", serde_json::json!(compared));
+    } else {
+        print(&compared);
+    }
+    if let Some(path) = &args.ledger
+        && let Err(error) = ledger::append(path, "compare_engine", &compared)
+    {
+        eprintln!("{}: {error}", path.display());
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+fn print(compared: &[Compared]) {
+    println!("| work | threads | TinyKV | RocksDB | Fjall | TinyKV / RocksDB |");
+    println!("| --- | ---: | ---: | ---: | ---: | ---: |");
+    for one in compared {
+        println!(
+            "| {} | {} | {:.0} | {:.0} | {:.0} | {:.2} |",
+            one.work, one.threads, one.tinykv, one.rocksdb, one.fjall, one.ratio
+        );
+    }
+}

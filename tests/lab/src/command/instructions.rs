@@ -1,0 +1,82 @@
+//! The guard of speed: instructions of small works beside the figures in `tests/instructions.json`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::instructions::{Stored, Uncounted, WORKS, count};
+
+/// More instructions than these are an error: so many hundredths above the stored figure.
+const SLACK_PERCENT: u64 = 10;
+
+/// Counts the instructions of puts, gets, Raft steps and messages, and fails if they have become more.
+#[derive(Debug, Parser)]
+pub(crate) struct Args {
+    /// The stored figures
+    #[arg(long, value_name = "FILE", default_value = "tests/instructions.json")]
+    figures: PathBuf,
+    /// Store the figures of this build instead of comparing them
+    #[arg(long)]
+    renew: bool,
+    /// Do this work, for whoever counts
+    #[arg(hide = true)]
+    work: Option<String>,
+}
+
+pub(crate) fn main(args: Args) -> ExitCode {
+    if let Some(name) = &args.work {
+        let work = WORKS.iter().find(|work| work.name == name);
+        work.expect("one of the works").run();
+        return ExitCode::SUCCESS;
+    }
+    match guard(&args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(problem) => {
+            eprintln!("{problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn guard(args: &Args) -> Result<(), String> {
+    let program = std::env::current_exe().map_err(|error| error.to_string())?;
+    let mut counted = Stored::new();
+    for work in &WORKS {
+        match count(&program, work) {
+            Ok(instructions) => counted.insert(work.name.to_owned(), instructions),
+            Err(Uncounted::NoValgrind) => {
+                println!("SKIPPED: valgrind cannot be run, so no instructions are counted");
+                return Ok(());
+            }
+            Err(Uncounted::Failed(told)) => return Err(format!("{}: {told}", work.name)),
+        };
+    }
+    let failed = |error: std::io::Error| format!("{}: {error}", args.figures.display());
+    if args.renew {
+        let text = serde_json::to_string_pretty(&counted).map_err(|error| error.to_string())?;
+        return std::fs::write(&args.figures, text + "\n").map_err(failed);
+    }
+    let stored = std::fs::read(&args.figures).map_err(failed)?;
+    let stored: Stored = serde_json::from_slice(&stored).map_err(|error| failed(error.into()))?;
+    compare(&counted, &stored)
+}
+
+fn compare(counted: &Stored, stored: &Stored) -> Result<(), String> {
+    let mut more = Vec::new();
+    for (work, instructions) in counted {
+        let before = stored.get(work).copied().unwrap_or_default();
+        println!("{work}: {instructions} instructions, stored {before}");
+        if *instructions * 100 > before * (100 + SLACK_PERCENT) {
+            more.push(work.as_str());
+        }
+    }
+    match more.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "{} takes more than before. If that is meant: \
+             cargo run -p tinykv-lab -- instructions --renew",
+            more.join(", ")
+        )),
+    }
+}

@@ -1,0 +1,129 @@
+//! `kill -9` against clusters of real processes on this machine, with figures.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+use tinykv_cluster::packages::Packages;
+use tinykv_cluster::scenario;
+
+use crate::program;
+
+/// Kills real processes under load and checks that nothing acknowledged is lost.
+#[derive(Debug, Parser)]
+pub(crate) struct Args {
+    /// Append the figures to the ledger
+    #[arg(long, value_name = "FILE", global = true)]
+    ledger: Option<PathBuf>,
+    /// Concurrent writers
+    #[arg(long, default_value_t = 16, global = true)]
+    writers: usize,
+    #[command(subcommand)]
+    scenario: Scenario,
+}
+
+#[derive(Debug, Subcommand)]
+enum Scenario {
+    /// Write records while stores are killed and started again in turn
+    Rolling {
+        /// Records to write
+        #[arg(long, default_value_t = 100_000)]
+        records: u64,
+        /// Kills, each in the middle of its part of the records
+        #[arg(long, default_value_t = 30)]
+        kills: u64,
+    },
+    /// Kill the busiest leader store and time every region until it writes again
+    Failover {
+        /// Kills
+        #[arg(long, default_value_t = 20)]
+        rounds: u64,
+    },
+    /// Kill all processes in the same moment
+    Power {
+        /// Times
+        #[arg(long, default_value_t = 20)]
+        rounds: u64,
+    },
+    /// Import this machine's Debian package index while stores die and regions split and move;
+    /// export it and compare
+    Packages {
+        /// At most so many records
+        #[arg(long)]
+        records: Option<usize>,
+    },
+    /// Split regions, move them and hand them over under load of which no call may fail
+    Moves {
+        /// Seconds
+        #[arg(long, default_value_t = 120)]
+        seconds: u64,
+    },
+    /// Replace an older release by this one, process by process, back, and again, under load of
+    /// which no call may fail
+    Upgrade {
+        /// The `tinykv-ctl` of the older release
+        #[arg(long, value_name = "FILE")]
+        old: PathBuf,
+        /// Placement members
+        #[arg(long, default_value_t = 3)]
+        members: usize,
+    },
+    /// Kill the leader of three placement members again and again
+    Placement {
+        /// Seconds
+        #[arg(long, default_value_t = 120)]
+        seconds: u64,
+        /// Seconds from kill to kill
+        #[arg(long, default_value_t = 10)]
+        every: u64,
+    },
+}
+
+/// After a leader of placement was killed, regions are split again within this time.
+const SPLIT_LIMIT: Duration = Duration::from_secs(3);
+
+pub(crate) fn main(args: Args) -> ExitCode {
+    program::run(run(args))
+}
+
+async fn run(args: Args) -> Result<(), String> {
+    let binary = program::ctl()?;
+    let ledger = args.ledger.as_deref();
+    match args.scenario {
+        Scenario::Rolling { records, kills } => {
+            let report = scenario::rolling(&binary, records, args.writers, kills).await?;
+            program::tell("kill9_rolling", &report, ledger)
+        }
+        Scenario::Failover { rounds } => {
+            let times = scenario::failover(&binary, rounds, args.writers).await?;
+            print!("{times}");
+            program::tell("kill9_failover", &times, ledger)
+        }
+        Scenario::Power { rounds } => {
+            let report = scenario::power(&binary, rounds, args.writers).await?;
+            program::tell("kill9_power", &report, ledger)
+        }
+        Scenario::Packages { records } => {
+            let packages = Packages::of_this_machine(records.unwrap_or(usize::MAX))?;
+            let report = scenario::packages(&binary, &packages).await?;
+            program::tell("kill9_packages", &report, ledger)
+        }
+        Scenario::Moves { seconds } => {
+            let time = Duration::from_secs(seconds);
+            let report = scenario::moves(&binary, 1, time, args.writers).await?;
+            program::tell("kill9_moves", &report, ledger)
+        }
+        Scenario::Upgrade { old, members } => {
+            let course = scenario::Course::UpBackUp;
+            let report = scenario::upgrade(&old, &binary, members, course, args.writers).await?;
+            program::tell("upgrade", &report, ledger)
+        }
+        Scenario::Placement { seconds, every } => {
+            let (kills, pause) = (seconds / every.max(1), Duration::from_secs(every));
+            let report =
+                scenario::placement(&binary, kills, pause, SPLIT_LIMIT, args.writers).await?;
+            program::tell("kill9_placement", &report, ledger)
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The subcommands. Each module has its flags in `Args` and runs from `main`.
+
+mod backups;
+#[cfg(feature = "mutants")]
+mod bank;
+mod chaos;
+mod check;
+#[cfg(feature = "compare")]
+mod compare_cluster;
+#[cfg(feature = "compare")]
+mod compare_engine;
+mod containers;
+mod descriptors;
+mod diskfull;
+mod instructions;
+mod kill9;
+mod redis;
+mod regions;
+mod scaling;
+mod sim;
+mod tls;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::soak;
+
+/// TinyKV's benchmarks and long runs.
+///
+/// The feature `mutants` adds `bank`; the feature `compare` adds `compare-cluster` and
+/// `compare-engine`.
+#[derive(Debug, Parser)]
+#[command(name = "lab")]
+pub(crate) enum Command {
+    Sim(sim::Args),
+    #[cfg(feature = "mutants")]
+    Bank(bank::Args),
+    Chaos(chaos::Args),
+    Check(check::Args),
+    Kill9(kill9::Args),
+    Containers(containers::Args),
+    Descriptors(descriptors::Args),
+    Diskfull(diskfull::Args),
+    Redis(redis::Args),
+    Regions(regions::Args),
+    Scaling(scaling::Args),
+    Tls(tls::Args),
+    Backups(backups::Args),
+    Instructions(instructions::Args),
+    #[cfg(feature = "compare")]
+    CompareCluster(compare_cluster::Args),
+    #[cfg(feature = "compare")]
+    CompareEngine(compare_engine::Args),
+    Soak(soak::Args),
+}
+
+impl Command {
+    pub(crate) fn run(self) -> ExitCode {
+        match self {
+            Command::Sim(args) => sim::main(args),
+            #[cfg(feature = "mutants")]
+            Command::Bank(args) => bank::main(args),
+            Command::Chaos(args) => chaos::main(args),
+            Command::Check(args) => check::main(args),
+            Command::Kill9(args) => kill9::main(args),
+            Command::Containers(args) => containers::main(args),
+            Command::Descriptors(args) => descriptors::main(args),
+            Command::Diskfull(args) => diskfull::main(args),
+            Command::Redis(args) => redis::main(args),
+            Command::Regions(args) => regions::main(args),
+            Command::Scaling(args) => scaling::main(args),
+            Command::Tls(args) => tls::main(args),
+            Command::Backups(args) => backups::main(args),
+            Command::Instructions(args) => instructions::main(args),
+            #[cfg(feature = "compare")]
+            Command::CompareCluster(args) => compare_cluster::main(args),
+            #[cfg(feature = "compare")]
+            Command::CompareEngine(args) => compare_engine::main(args),
+            Command::Soak(args) => soak::main(args),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Callers that ask, each one call after the other, and how long each call took.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::Serialize;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::super::embedded::Random;
+use super::Settings;
+use super::data::Data;
+use super::system::{Caller, System};
+
+/// Pairs that a scan reads.
+const SCAN_LENGTH: u32 = 50;
+
+/// What callers ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Operation {
+    /// Write a value.
+    Put,
+    /// Read the latest value.
+    Get,
+    /// Half reads and half writes, few keys often.
+    YcsbA,
+    /// Read 50 pairs in order.
+    Scan,
+    /// Write a value by a transaction.
+    Commit,
+    /// Exchange the values of two keys, which lie in different regions where there are any.
+    Exchange,
+}
+
+/// One measurement.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Work {
+    /// What is asked for.
+    pub operation: Operation,
+    /// By how many at the same time.
+    pub callers: usize,
+}
+
+impl fmt::Display for Work {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let operation = match self.operation {
+            Operation::Put => "put",
+            Operation::Get => "get",
+            Operation::YcsbA => "YCSB A",
+            Operation::Scan => "scan of 50",
+            Operation::Commit => "put by a transaction",
+            Operation::Exchange => "exchange of two values",
+        };
+        let callers = self.callers;
+        let plural = if callers == 1 { "" } else { "s" };
+        write!(f, "{operation}, {callers} caller{plural}")
+    }
+}
+
+/// What a work came to.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Figures {
+    /// Calls a second of all callers together.
+    pub per_second: f64,
+    /// Median latency in microseconds.
+    pub p50_us: u64,
+    /// What 99 of 100 calls took at most.
+    pub p99_us: u64,
+}
+
+pub(super) async fn run<S: System>(
+    system: &S,
+    work: Work,
+    data: &Arc<Data>,
+    settings: &Settings,
+) -> Result<Figures, String> {
+    let mut callers = Vec::new();
+    for _ in 0..work.callers {
+        callers.push(system.caller().await?);
+    }
+    let start = Instant::now() + settings.warm_up;
+    let end = start + settings.duration;
+    let mut asking = JoinSet::new();
+    for (number, caller) in callers.into_iter().enumerate() {
+        let data = Arc::clone(data);
+        asking.spawn(async move { ask(caller, number, work.operation, &data, start, end).await });
+    }
+    let mut latencies = Vec::new();
+    while let Some(took) = asking.join_next().await {
+        latencies.extend(took.map_err(|error| error.to_string())??);
+    }
+    latencies.sort_unstable();
+    let quantile = |share: f64| latencies[(latencies.len() as f64 * share) as usize];
+    Ok(Figures {
+        per_second: latencies.len() as f64 / settings.duration.as_secs_f64(),
+        p50_us: quantile(0.5),
+        p99_us: quantile(0.99),
+    })
+}
+
+/// Microseconds of each call that began in the measured time.
+async fn ask<C: Caller>(
+    mut caller: C,
+    number: usize,
+    operation: Operation,
+    data: &Data,
+    start: Instant,
+    end: Instant,
+) -> Result<Vec<u64>, String> {
+    let mut random = Random(0x9E37_79B9_7F4A_7C15 ^ (number as u64 + 1));
+    let mut latencies = Vec::new();
+    loop {
+        let begun = Instant::now();
+        if begun >= end {
+            return Ok(latencies);
+        }
+        match operation {
+            Operation::Put => {
+                let (key, value) = (data.uniform(&mut random), data.value(&mut random));
+                caller.put(key, value).await?;
+            }
+            Operation::Get => expect(data, caller.get(data.uniform(&mut random)).await?)?,
+            Operation::YcsbA => {
+                let key = data.skewed(&mut random);
+                match random.next().is_multiple_of(2) {
+                    true => expect(data, caller.get(key).await?)?,
+                    false => caller.put(key, data.value(&mut random)).await?,
+                }
+            }
+            Operation::Commit => {
+                let (key, value) = (data.uniform(&mut random), data.value(&mut random));
+                caller.commit(key, value).await?;
+            }
+            Operation::Exchange => caller.exchange(data.pair(&mut random)).await?,
+            Operation::Scan => {
+                let (from, to) = data.range(SCAN_LENGTH, &mut random);
+                let read = caller.scan(from, to, SCAN_LENGTH).await?;
+                if read != SCAN_LENGTH as usize {
+                    return Err(format!("a scan read {read} pairs"));
+                }
+            }
+        }
+        if begun >= start {
+            latencies.push(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX));
+        }
+    }
+}
+
+fn expect(data: &Data, read: Option<usize>) -> Result<(), String> {
+    match read == Some(data.value_bytes()) {
+        true => Ok(()),
+        false => Err(format!("a read found {read:?} bytes")),
+    }
+}

@@ -1,0 +1,112 @@
+//! The processes of others.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tokio::time::{Instant, interval};
+
+use super::Tell;
+use tinykv_cluster::Site;
+
+/// How long a system may take to answer after its start.
+const START_TIME_MAX: Duration = Duration::from_secs(60);
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Processes with a directory of their own. Dropping them ends them and removes it.
+pub(super) struct Processes {
+    children: Vec<Child>,
+    dir: TempDir,
+}
+
+/// Whether a program can be run; else how to get it.
+pub(super) fn check(program: &Path, remedy: &str) -> Result<(), String> {
+    let output = Command::new(program).arg("--version").output();
+    match output {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!(
+            "{} cannot be run: {error}\n{remedy}",
+            program.display()
+        )),
+    }
+}
+
+/// Memory of a process without pages of mapped files: the kernel can drop those, and etcd maps its database.
+pub(super) fn memory_bytes(process: u32) -> Result<u64, String> {
+    let path = format!("/proc/{process}/status");
+    let status = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+    let mut lines = status.lines();
+    let kibibytes = lines.find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    let kibibytes: Option<u64> = kibibytes.and_then(|number| number.trim().parse().ok());
+    Ok(kibibytes.ok_or_else(|| format!("{path} has no RssAnon"))? << 10)
+}
+
+impl Processes {
+    pub(super) fn new(dir: &Path) -> Result<Processes, String> {
+        let dir = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
+        Ok(Processes {
+            children: Vec::new(),
+            dir,
+        })
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(super) fn start(&mut self, mut command: Command, tell: Tell) -> Result<(), String> {
+        tell(format!("{command:?}"));
+        let mut start = || {
+            let log = File::create(self.log(self.children.len()))?;
+            command
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log);
+            Site::default().prepare(&mut command)?;
+            command.spawn()
+        };
+        let child = start().map_err(|error| format!("{command:?}: {error}"))?;
+        self.children.push(child);
+        Ok(())
+    }
+
+    pub(super) fn ids(&self) -> Vec<u32> {
+        self.children.iter().map(Child::id).collect()
+    }
+
+    pub(super) fn logs(&self) -> String {
+        let logs = (0..self.children.len()).map(|number| std::fs::read_to_string(self.log(number)));
+        logs.map(Result::unwrap_or_default).collect()
+    }
+
+    fn log(&self, number: usize) -> std::path::PathBuf {
+        self.dir().join(format!("{number}.log"))
+    }
+}
+
+impl Drop for Processes {
+    fn drop(&mut self) {
+        for child in &mut self.children {
+            // Only one that has ended by itself cannot be killed.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// Looks again and again until there is something.
+pub(super) async fn until<T>(
+    mut look: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
+    let end = Instant::now() + START_TIME_MAX;
+    let mut looks = interval(LOOK_INTERVAL);
+    loop {
+        looks.tick().await;
+        match look().await {
+            Err(_) if Instant::now() < end => {}
+            outcome => return outcome,
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Redis alone, and the protocol that it shares with the stores of TinyKV.
+
+use std::process::Command;
+
+use bytes::Bytes;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::processes::{Processes, until};
+use super::system::{Caller, System};
+use super::{Settings, Tell};
+use tinykv_cluster::{free_ports, resp};
+
+pub(super) const REMEDY: &str =
+    "Redis comes with `apt install redis-server`; `--redis FILE` names another program.";
+
+pub(super) struct Redis {
+    processes: Processes,
+    address: String,
+}
+
+/// Starts a process that syncs each write before it answers.
+pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Redis, String> {
+    let mut processes = Processes::new(&settings.dir)?;
+    let ports = free_ports(1).map_err(|error| error.to_string())?;
+    let port = ports[0].to_string();
+    let mut command = Command::new(&settings.redis);
+    command
+        .args(["--bind", "127.0.0.1", "--port", &port, "--dir"])
+        .arg(processes.dir())
+        .args([
+            "--appendonly",
+            "yes",
+            "--appendfsync",
+            "always",
+            "--save",
+            "",
+        ]);
+    processes.start(command, tell)?;
+    let address = format!("127.0.0.1:{port}");
+    until(async || {
+        let mut caller = RespCaller::connect(&address).await?;
+        caller.call(&[b"PING"]).await
+    })
+    .await
+    .map_err(|problem| format!("Redis: {problem}\n{}", processes.logs()))?;
+    Ok(Redis { processes, address })
+}
+
+impl System for Redis {
+    const NAME: &'static str = "Redis";
+    const IS_ORDERED: bool = false;
+    type Caller = RespCaller;
+
+    async fn caller(&self) -> Result<RespCaller, String> {
+        RespCaller::connect(&self.address).await
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        self.processes.ids()
+    }
+
+    fn logs(&self) -> String {
+        self.processes.logs()
+    }
+}
+
+/// A caller with a connection of its own, as clients of Redis have it.
+pub(super) struct RespCaller(BufReader<TcpStream>);
+
+impl RespCaller {
+    pub(super) async fn connect(address: &str) -> Result<RespCaller, String> {
+        let connect = async {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(RespCaller(BufReader::new(stream)))
+        };
+        connect
+            .await
+            .map_err(|error: std::io::Error| error.to_string())
+    }
+
+    /// The length of a value that is answered, if one is.
+    async fn call(&mut self, words: &[&[u8]]) -> Result<Option<usize>, String> {
+        let exchange = async {
+            self.0.write_all(&resp::command(words)).await?;
+            let mut line = String::new();
+            self.0.read_line(&mut line).await?;
+            let length = line
+                .strip_prefix('$')
+                .and_then(|rest| rest.trim().parse().ok());
+            if let Some(length) = length {
+                let mut value = vec![0; length + 2];
+                self.0.read_exact(&mut value).await?;
+            }
+            Ok((line, length))
+        };
+        let (line, length) = exchange
+            .await
+            .map_err(|error: std::io::Error| error.to_string())?;
+        match line.as_bytes().first() {
+            Some(b'+' | b'$') => Ok(length),
+            _ => Err(format!("the answer is {line:?}")),
+        }
+    }
+}
+
+impl Caller for RespCaller {
+    async fn fill(&mut self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), String> {
+        let pairs = pairs.iter().flat_map(|(key, value)| [&key[..], value]);
+        let words: Vec<&[u8]> = std::iter::once(&b"MSET"[..]).chain(pairs).collect();
+        self.call(&words).await.map(|_| ())
+    }
+
+    async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), String> {
+        self.call(&[b"SET", &key, &value]).await.map(|_| ())
+    }
+
+    async fn get(&mut self, key: Bytes) -> Result<Option<usize>, String> {
+        self.call(&[b"GET", &key]).await
+    }
+
+    async fn scan(&mut self, _from: Bytes, _to: Bytes, _limit: u32) -> Result<usize, String> {
+        Err("there is no order of keys".to_owned())
+    }
+}

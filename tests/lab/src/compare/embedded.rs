@@ -1,0 +1,125 @@
+//! The work of RocksDB's `db_bench`, done by a store in this process.
+
+use std::thread;
+
+use tokio::time::Instant;
+
+/// Keys have so many bytes: a number in order, and padding.
+const KEY_BYTES: usize = 16;
+/// Values are cut out of so many bytes beside their own length.
+const POOL_BYTES: usize = 1 << 20;
+
+/// One measurement. The names are those of `db_bench`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Work {
+    /// What is done.
+    pub name: &'static str,
+    /// By how many threads.
+    pub threads: u64,
+    /// One in so many of the keys is touched.
+    pub part: u64,
+}
+
+/// A store with ordered keys. Calls panic when they fail: a comparison has no use for a failed one.
+pub(crate) trait Embedded: Sync {
+    /// Writes a value; it is on the disk afterwards if `synced`, else the operating system has it.
+    fn put(&self, key: &[u8], value: &[u8], synced: bool);
+    /// Whether there is a value; it is read.
+    fn get(&self, key: &[u8]) -> bool;
+    /// Reads the first key from this one on.
+    fn seek(&self, key: &[u8]);
+    /// Reads that many keys and values in order, from one end.
+    fn walk(&self, count: u64, reverse: bool) -> u64;
+}
+
+/// Keys and values, the same for every store.
+#[derive(Debug)]
+pub(crate) struct Data {
+    keys: u64,
+    value_bytes: usize,
+    pool: Vec<u8>,
+}
+
+/// A source of chance, the same for every store.
+pub(super) struct Random(pub(super) u64);
+
+impl Random {
+    pub(super) fn next(&mut self) -> u64 {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        self.0
+    }
+}
+
+fn key(number: u64) -> [u8; KEY_BYTES] {
+    let mut key = [b'0'; KEY_BYTES];
+    key[..8].copy_from_slice(&number.to_be_bytes());
+    key
+}
+
+impl Data {
+    /// Values that compress to half their length, as those of `db_bench` do.
+    pub(crate) fn new(keys: u64, value_bytes: usize) -> Data {
+        let (mut random, mut pool) = (Random(301), Vec::new());
+        while pool.len() < POOL_BYTES + value_bytes {
+            let half = value_bytes.div_ceil(2);
+            let start = pool.len();
+            pool.extend((0..half).map(|_| b' ' + (random.next() >> 32) as u8 % 95));
+            pool.extend_from_within(start..);
+        }
+        Data {
+            keys,
+            value_bytes,
+            pool,
+        }
+    }
+
+    /// Does the work; operations a second.
+    pub(crate) fn run(&self, store: &dyn Embedded, work: Work) -> f64 {
+        let count = self.keys / work.part;
+        let begin = Instant::now();
+        thread::scope(|scope| {
+            for number in 0..work.threads {
+                scope.spawn(move || self.work(store, work.name, number, count));
+            }
+        });
+        (count * work.threads) as f64 / begin.elapsed().as_secs_f64()
+    }
+
+    fn work(&self, store: &dyn Embedded, name: &str, thread: u64, count: u64) {
+        let mut random = Random(0x9E37_79B9_7F4A_7C15 ^ (thread + 1));
+        let mut at = 0;
+        let mut value = || {
+            at = (at + self.value_bytes) % POOL_BYTES;
+            &self.pool[at..at + self.value_bytes]
+        };
+        let mut chosen = || random.next() % self.keys;
+        match name {
+            "fillseq" => (0..count).for_each(|number| store.put(&key(number), value(), false)),
+            "fillrandom" | "overwrite" => {
+                (0..count).for_each(|_| store.put(&key(chosen()), value(), false));
+            }
+            "fillsync" => (0..count).for_each(|_| store.put(&key(chosen()), value(), true)),
+            "readrandom" => {
+                let found = (0..count).filter(|_| store.get(&key(chosen()))).count();
+                assert!(
+                    found as u64 > count / 2,
+                    "{found} of {count} keys were found"
+                );
+            }
+            "readmissing" => (0..count).for_each(|_| {
+                let mut missing = key(chosen()).to_vec();
+                missing.push(b'.');
+                assert!(!store.get(&missing));
+            }),
+            "seekrandom" => (0..count).for_each(|_| store.seek(&key(chosen()))),
+            "readseq" | "readreverse" => {
+                // Half of the keys were never written, or more than once.
+                let read = store.walk(count, name == "readreverse");
+                assert!(read > count / 2, "{read} of {count} keys were read");
+            }
+            other => panic!("no work is called {other}"),
+        }
+    }
+}

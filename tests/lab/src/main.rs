@@ -1,0 +1,25 @@
+//! `lab`: TinyKV's benchmarks and long runs, one subcommand each. `cargo test` does not build it.
+//!
+//! Subcommands that start clusters run the `tinykv-ctl` beside this program, so they measure the
+//! program that users run. Build both with `cargo build --release -p tinykv-ctl -p tinykv-lab`.
+
+#[cfg(feature = "mutants")]
+mod bank;
+mod command;
+#[cfg(feature = "compare")]
+mod compare;
+mod instructions;
+pub mod ledger;
+mod program;
+mod soak;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// For the ledger: this program may be older than the checkout in which it runs.
+const BUILT_FROM: Option<&str> = Some(tinykv_node::settings::COMMIT);
+
+fn main() -> ExitCode {
+    command::Command::parse().run()
+}

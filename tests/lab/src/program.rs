@@ -1,0 +1,63 @@
+//! Runs a subcommand's work and reports its result.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde::Serialize;
+
+use crate::ledger;
+
+/// Returns the `tinykv-ctl` beside this program. It plays every role of a cluster.
+///
+/// # Errors
+/// It is not built.
+pub(crate) fn ctl() -> Result<PathBuf, String> {
+    let lab = std::env::current_exe().map_err(|error| error.to_string())?;
+    let ctl = lab.with_file_name("tinykv-ctl");
+    match ctl.exists() {
+        true => Ok(ctl),
+        false => Err(format!(
+            "{} is missing; build both programs with `-p tinykv-ctl -p tinykv-lab`",
+            ctl.display()
+        )),
+    }
+}
+
+/// Runs the work of a program to its end, and tells of its failure.
+pub(crate) fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    ended(match runtime {
+        Ok(runtime) => runtime.block_on(work),
+        Err(error) => Err(error.to_string()),
+    })
+}
+
+/// The exit code of work that has ended. Its failure is told.
+pub(crate) fn ended(result: Result<(), String>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(problem) => {
+            println!("FAILED: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Prints the figures of a run, and appends them to the ledger if one is named.
+///
+/// # Errors
+/// The ledger cannot be written.
+pub(crate) fn tell<T: Serialize>(
+    kind: &str,
+    report: &T,
+    ledger: Option<&Path>,
+) -> Result<(), String> {
+    let figures = serde_json::to_value(report).map_err(|error| error.to_string())?;
+    println!("{kind}: {figures:#}");
+    match ledger {
+        Some(path) => ledger::append(path, kind, &figures).map_err(|error| error.to_string()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,88 @@
+//! Long runs of the standalone store on a real disk. Each prints its figures and appends them to
+//! the ledger that `TINYKV_LEDGER` names; it fails when a figure is worse than promised.
+
+mod latency;
+mod reopen;
+mod steady;
+mod volume;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use serde_json::Value;
+
+use crate::{ledger, program};
+
+/// Runs the embedded engine for a long time on a real disk.
+#[derive(Debug, Parser)]
+pub(crate) struct Args {
+    /// The data goes below this directory, and is removed afterwards
+    #[arg(long, default_value = ".", global = true)]
+    dir: PathBuf,
+    #[command(subcommand)]
+    run: Run,
+}
+
+#[derive(Debug, Subcommand)]
+enum Run {
+    /// Write from several threads and measure latencies
+    Steady(steady::Args),
+    /// Measure how long opening takes after kill -9
+    Reopen(reopen::Args),
+    /// Measure memory and amplification with many keys
+    Volume(volume::Args),
+    /// The process that `reopen` kills
+    #[command(hide = true)]
+    Fill(reopen::Args),
+}
+
+type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// What a run found.
+struct Findings {
+    figures: Value,
+    /// Promises that were not kept, as sentences.
+    broken: Vec<String>,
+}
+
+impl Findings {
+    fn new(figures: Value) -> Findings {
+        Findings {
+            figures,
+            broken: Vec::new(),
+        }
+    }
+
+    fn expect(mut self, kept: bool, promise: &str) -> Findings {
+        if !kept {
+            self.broken.push(promise.to_owned());
+        }
+        self
+    }
+}
+
+pub(crate) fn main(args: Args) -> ExitCode {
+    program::ended(run(&args).map_err(|error| error.to_string()))
+}
+
+fn run(args: &Args) -> Outcome<()> {
+    let dir = || {
+        tempfile::Builder::new()
+            .prefix("soak-")
+            .tempdir_in(&args.dir)
+    };
+    let (kind, findings) = match &args.run {
+        Run::Steady(steady) => ("soak_steady", steady::run(dir()?.path(), steady)?),
+        Run::Reopen(reopen) => ("soak_reopen", reopen::run(dir()?.path(), reopen)?),
+        Run::Volume(volume) => ("soak_volume", volume::run(dir()?.path(), volume)?),
+        Run::Fill(fill) => return reopen::fill(&args.dir, fill),
+    };
+    println!("{:#}", findings.figures);
+    ledger::append_if_asked(kind, &findings.figures)?;
+    match findings.broken.is_empty() {
+        true => Ok(()),
+        false => Err(format!("not kept: {}", findings.broken.join("; ")).into()),
+    }
+}

@@ -1,0 +1,149 @@
+//! What travels between clients and stores: the messages of the wire, encoded and decoded on each
+//! hop, and a mark that says whose they are.
+
+use bytes::Bytes;
+use prost::Message;
+use tinykv_client::retry::{Access, Failure};
+use tinykv_client::wire::{self, Ask};
+use tinykv_proto::{backup, kvrpcpb, store};
+use tinykv_store::service::Calls;
+use tonic::Status;
+
+/// A request on its way to a store, or its answer on the way back.
+#[derive(Clone, Debug)]
+pub(crate) struct Packet {
+    pub(crate) mark: Mark,
+    pub(crate) method: Method,
+    pub(crate) bytes: Bytes,
+}
+
+/// Whose a request is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    pub(crate) client: usize,
+    /// Numbers the calls of a client; all attempts of one ask for the same.
+    pub(crate) call: u64,
+    /// Numbers the attempts of a client; an answer to an earlier one is ignored.
+    pub(crate) attempt: u64,
+}
+
+macro_rules! methods {
+    ($($name:ident: $request:ty => $told:expr),* $(,)?) => {
+        /// What kind of request it is.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Method {
+            $($name),*
+        }
+
+        /// A request.
+        #[derive(Clone, Debug)]
+        pub(crate) enum Asked {
+            $($name($request)),*
+        }
+
+        $(impl From<$request> for Asked {
+            fn from(request: $request) -> Asked {
+                Asked::$name(request)
+            }
+        })*
+
+        impl Method {
+            /// Whether it may be repeated.
+            pub(crate) fn access(self) -> Access {
+                match self {
+                    $(Method::$name => <$request as Ask>::ACCESS),*
+                }
+            }
+
+            /// What the real store answers to a request.
+            pub(crate) async fn serve(
+                self,
+                calls: &Calls,
+                bytes: Bytes,
+            ) -> Result<Bytes, Status> {
+                match self {
+                    $(Method::$name => {
+                        let decoded = <$request>::decode(bytes);
+                        let request = decoded.expect("what was encoded can be decoded");
+                        let response = calls.answer(request).await?;
+                        Ok(Bytes::from(response.encode_to_vec()))
+                    }),*
+                }
+            }
+
+            /// What an answer amounts to, as the production client sees it.
+            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Told, Failure> {
+                match self {
+                    $(Method::$name => {
+                        let decoded = <$request as Ask>::Response::decode(bytes.clone());
+                        let response = decoded.expect("what was encoded can be decoded");
+                        wire::verdict::<$request>(response).map($told)
+                    }),*
+                }
+            }
+        }
+
+        impl Asked {
+            pub(super) fn method(&self) -> Method {
+                match self {
+                    $(Asked::$name(_) => Method::$name),*
+                }
+            }
+
+            /// The request as a packet, for the region that the context names.
+            pub(crate) fn packet(self, mark: Mark, context: kvrpcpb::Context) -> Packet {
+                let method = self.method();
+                let bytes = match self {
+                    $(Asked::$name(mut request) => {
+                        request.set_context(context);
+                        Bytes::from(request.encode_to_vec())
+                    }),*
+                };
+                Packet { mark, method, bytes }
+            }
+        }
+    };
+}
+
+methods!(
+    Get: kvrpcpb::RawGetRequest => Told::Get,
+    Put: kvrpcpb::RawPutRequest => |_| Told::Done,
+    Delete: kvrpcpb::RawDeleteRequest => |_| Told::Done,
+    Swap: kvrpcpb::RawCasRequest => Told::Swap,
+    Append: store::RawAppendRequest => Told::Append,
+    Increment: store::RawIncrementRequest => Told::Increment,
+    Scan: kvrpcpb::RawScanRequest => Told::Scan,
+    BatchGet: kvrpcpb::RawBatchGetRequest => Told::BatchGet,
+    BatchPut: kvrpcpb::RawBatchPutRequest => |_| Told::Done,
+    DeleteRange: kvrpcpb::RawDeleteRangeRequest => Told::DeleteRange,
+    Together: store::RawWriteRequest => |it| Told::Together(it.outcome),
+    // Their answers are read where they are asked.
+    Locking: store::RawLockingRequest => |_| Told::Done,
+    TransactionGet: kvrpcpb::GetRequest => |_| Told::Done,
+    Prewrite: kvrpcpb::PrewriteRequest => |_| Told::Done,
+    Commit: kvrpcpb::CommitRequest => |_| Told::Done,
+    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Told::Done,
+    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Told::Done,
+    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Told::Done,
+    ScanLock: kvrpcpb::ScanLockRequest => |_| Told::Done,
+    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Told::Done,
+    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Told::Done,
+    ResolveLock: kvrpcpb::ResolveLockRequest => |_| Told::Done,
+    Export: backup::ExportRegionRequest => |_| Told::Done,
+    Restore: backup::RestoreFileRequest => |_| Told::Done,
+);
+
+/// An answer.
+#[derive(Clone, Debug)]
+pub(crate) enum Told {
+    /// There is nothing to say but that it was done.
+    Done,
+    Get(kvrpcpb::RawGetResponse),
+    Swap(kvrpcpb::RawCasResponse),
+    Append(store::RawAppendResponse),
+    Increment(store::RawIncrementResponse),
+    Scan(kvrpcpb::RawScanResponse),
+    BatchGet(kvrpcpb::RawBatchGetResponse),
+    DeleteRange(kvrpcpb::RawDeleteRangeResponse),
+    Together(Bytes),
+}

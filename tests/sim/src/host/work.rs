@@ -1,0 +1,413 @@
+//! What the shard's thread does: it runs, and its effects are carried out in their order.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_engine::EngineError;
+use tinykv_env::is_shortage;
+use tinykv_lsm::LsmError;
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{
+    Answer, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, ReadError, StateMachine,
+    ValueFetch, WaiterId, read_pairs,
+};
+
+use super::super::event::Context;
+use super::super::placement::GROUP;
+use super::{
+    Content, FETCH_DELAY, Host, HostError, Job, MAINTENANCE_INTERVAL, RUN_DELAY, Running, Work,
+    with_reader,
+};
+
+/// How long a job of the pool waits for what the machine lacks.
+pub(super) const SPACE_WAIT: Duration = Duration::from_millis(200);
+/// One read of the log in so many finds the system short of memory.
+const READ_REFUSED_ONE_IN: u64 = 50;
+
+impl<S: StateMachine> Host<S> {
+    /// Puts an event in the inbox; a run will take it.
+    pub(crate) fn post(&mut self, context: &mut Context, event: Event) {
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        if let Event::Read(request) = &event {
+            let state = running.regions.get(&request.group);
+            let configuration = state.map(|state| state.region.configuration());
+            let now = context.now();
+            let asked = context.invariants.asked(now, request.group, configuration);
+            running.reads.insert(request.waiter, (request.group, asked));
+        }
+        running.inbox.push(event);
+        if !running.run_scheduled {
+            running.run_scheduled = true;
+            context.after(RUN_DELAY, self.id, self.life, Work::Run);
+        }
+    }
+
+    /// Messages leave, if it is known where to.
+    pub(super) fn send(
+        &self,
+        context: &mut Context,
+        messages: &[PeerMessage],
+    ) -> Result<(), HostError> {
+        for message in messages {
+            if self.destination(message.to.store).is_none() {
+                context.report.probe("message_to_an_unknown_member");
+                continue;
+            }
+            let sent = context.send_message(message);
+            sent.map_err(HostError::Violation)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn poll_liveness(&mut self, context: &mut Context) {
+        let now = self.local(context);
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        let news = running.liveness.poll(now);
+        for (to, heartbeat) in news.heartbeats {
+            context.send_heartbeat(self.id, to, heartbeat);
+        }
+        for lost in news.lost {
+            self.post(context, Event::StoreLost(lost));
+        }
+        for fresh in news.fresh {
+            self.post(context, Event::StoreFresh(fresh));
+        }
+    }
+
+    /// Work of any process; what is a store's or a placement member's alone is theirs to do.
+    pub(crate) fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
+        match work {
+            Work::Run => self.run(context)?,
+            Work::Tick => {
+                self.post(context, Event::Tick);
+                self.poll_liveness(context);
+                let tick = self.computer.clock.true_time(self.config.tick);
+                context.after(tick, self.id, self.life, Work::Tick);
+            }
+            Work::Maintenance => {
+                context.after(MAINTENANCE_INTERVAL, self.id, self.life, Work::Maintenance);
+                self.maintenance(context)?;
+            }
+            Work::Synced => self.on_synced(context)?,
+            Work::RetryLog => self.retry_log(context)?,
+            Work::Post(event) => self.post(context, *event),
+            Work::FetchEntries(request) => self.fetch_entries(context, request),
+            Work::FetchValues(fetch) => self.fetch_values(context, fetch),
+            Work::Job(job) => self.flush_for(context, job)?,
+            Work::JobFlushed(Job::Install(install)) => self.install(context, *install)?,
+            Work::JobFlushed(Job::Destroy(destroy)) => self.destroy(context, &destroy)?,
+            Work::Report | Work::Timer(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The shard takes all there is.
+    fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
+        let now = self.local(context);
+        let Some(running) = &mut self.running else {
+            return Ok(());
+        };
+        running.run_scheduled = false;
+        let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
+        let lost = |event: &Event| matches!(event, Event::StoreLost(_));
+        let was_hibernating = running.shard.hibernating();
+        let (is_asked, has_lost) = match was_hibernating {
+            0 => (false, false),
+            _ => (
+                running.inbox.iter().any(asked),
+                running.inbox.iter().any(lost),
+            ),
+        };
+        let late: Vec<WaiterId> = running
+            .inbox
+            .iter()
+            .filter_map(|it| late(it, now))
+            .collect();
+        let effects = with_reader(&self.computer.env, running.engine.lsm(), |reader| {
+            running.shard.run_once(&mut running.inbox, now, reader)
+        });
+        check_refused(&late, &effects.replies)?;
+        if !late.is_empty() {
+            context.report.probe("proposal_came_too_late");
+        }
+        let hibernating = running.shard.hibernating();
+        if hibernating > was_hibernating {
+            context.report.probe("group_slept");
+        } else if hibernating < was_hibernating && has_lost {
+            context.report.probe("woken_by_a_lost_store");
+        } else if hibernating < was_hibernating && is_asked {
+            context.report.probe("woken_by_a_request");
+        }
+        assert!(
+            running.inbox.is_empty(),
+            "the shard left events in its inbox"
+        );
+        self.carry_out(context, effects)?;
+        self.check_progress(context)
+    }
+
+    pub(super) fn carry_out(
+        &mut self,
+        context: &mut Context,
+        effects: Effects<S::Reply>,
+    ) -> Result<(), HostError> {
+        let applied = self.applied_as_leader(&effects.observed);
+        effects.carry_out(|effect| self.carry_out_one(context, effect))?;
+        self.check_acknowledged(context, &applied)?;
+        self.start_sync(context)
+    }
+
+    fn carry_out_one(
+        &mut self,
+        context: &mut Context,
+        effect: Effect<S::Reply>,
+    ) -> Result<(), HostError> {
+        let Some(running) = &mut self.running else {
+            return Ok(());
+        };
+        match effect {
+            Effect::VoidLease(group) => {
+                running.directory.void_lease(group);
+                context.invariants.on_lease_void(self.id, group);
+            }
+            // There is one shard.
+            Effect::Route(_) | Effect::CountDropped(_) => {}
+            Effect::Send(messages) => self.send(context, &messages)?,
+            Effect::Write(batch) => {
+                let written = self.engine(|running| running.engine.write(&batch).map(|_| ()))?;
+                assert!(written, "what was applied needs no space");
+            }
+            Effect::ReportDamage(group, peer, error) => {
+                self.check_damaged(context, group, peer, &error)?;
+            }
+            Effect::Publish(change) => self.on_region_change(context, &change)?,
+            Effect::Reply(waiter, outcome) => {
+                let read = running.reads.remove(&waiter);
+                if let (Some((group, asked)), Outcome::Ok(Answer::Read(grant))) = (read, &outcome) {
+                    context.report.probe("read_index");
+                    self.check_read(context, group, grant, &asked)?;
+                }
+                if let Some(running) = &mut self.running {
+                    running.outcomes.push((waiter, outcome));
+                }
+            }
+            Effect::GrantLease(lease) => self.on_lease(context, lease)?,
+            Effect::Observe(observed) => {
+                let (id, group, entry) = (self.id, observed.group, observed.entry);
+                context.detail(format_args!(
+                    "store {id} group {group} applied {entry:?}: {:?}",
+                    observed.events
+                ));
+                let seen = context.invariants.on_applied(id, &observed);
+                seen.map_err(HostError::Violation)?;
+            }
+            Effect::Persist(write) => running.wal_queue.push(write),
+            Effect::FetchEntries(request) => self.fetch_entries(context, request),
+            Effect::FetchValues(fetch) => self.fetch_values(context, fetch),
+            Effect::Prefetch(keys) => prefetch(running, &keys),
+            // Nobody asks for checksums here; files of snapshots stay.
+            Effect::Check(_) | Effect::Discard(_) => {}
+            Effect::SendSnapshot(send) => self.send_snapshot(context, *send)?,
+            Effect::Install(install) => self.job(context, Job::Install(Box::new(install))),
+            Effect::Destroy(destroy) => {
+                context.invariants.on_destroyed(destroy.group, destroy.peer);
+                self.job(context, Job::Destroy(Box::new(destroy)));
+            }
+            Effect::Flush => running.flush_wanted = true,
+            Effect::Post(message) => {
+                self.note_local(context, &message);
+                self.post(context, Event::Local(message));
+            }
+            Effect::Watch(stores) => {
+                let now = self.computer.clock.local(context.now());
+                running.liveness.need(0, stores, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// D6: who takes no part any more has a reason to.
+    fn check_damaged(
+        &self,
+        context: &mut Context,
+        group: GroupId,
+        peer: PeerId,
+        error: &ReadError,
+    ) -> Result<(), HostError> {
+        // A machine that has stopped reads nothing any more, and nobody hears what it concludes.
+        if self.computer.env.is_stopped() {
+            return Err(HostError::Crashed);
+        }
+        // Nothing is known of it, and the log may have lost it.
+        let is_kept = context.invariants.durable.is_kept(self.id, group, peer);
+        let called = self.config.log_was_damaged && !is_kept;
+        let known = called || context.invariants.durable.is_damaged(group, peer);
+        if self.computer.hurt.is_none() && !known {
+            return Err(HostError::Violation(format!(
+                "D6: store {}: peer {peer} of group {group} calls itself damaged: {error}",
+                self.id
+            )));
+        }
+        context.report.probe(match group {
+            GROUP => "member_damaged",
+            _ => "replica_damaged",
+        });
+        context.trace(format_args!(
+            "store {} group {group} peer {peer} damaged: {error}",
+            self.id
+        ));
+        context.invariants.durable.on_damaged(group, peer);
+        Ok(())
+    }
+
+    /// The pool does it when it gets to it.
+    fn job(&mut self, context: &mut Context, job: Job) {
+        if self.computer.fails_in_jobs && context.random.chance(2) {
+            // Whatever is under way then: its promise is durable, or about to be.
+            context.report.fault("crash_in_job");
+            let ios = context.random.between(1, 20);
+            self.computer
+                .env
+                .crash_at(self.computer.env.io_count() + ios);
+        }
+        let wait = match context.random.chance(4) {
+            true => Duration::from_micros(context.random.between(1_000, 200_000)),
+            false => FETCH_DELAY,
+        };
+        context.after(wait, self.id, self.life, Work::Job(job));
+    }
+
+    /// The tree stays a prefix of what was applied: everything is flushed before a range changes.
+    fn flush_for(&mut self, context: &mut Context, job: Job) -> Result<(), HostError> {
+        if !self.engine(|running| Ok(running.engine.lsm().flush()?))? {
+            context.after(SPACE_WAIT, self.id, self.life, Work::Job(job));
+            return Ok(());
+        }
+        let wait = Duration::from_micros(context.random.below(2_000));
+        context.after(wait, self.id, self.life, Work::JobFlushed(job));
+        Ok(())
+    }
+
+    fn fetch_entries(&mut self, context: &mut Context, request: EntryFetch) {
+        let Some(running) = &self.running else {
+            return;
+        };
+        context.report.probe("entries_fetched_from_the_log");
+        let fetch = request.fetch;
+        let log = running.engine.log_reader();
+        let read = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
+        let lacks = |error: &tinykv_wal::ReadError| match error {
+            tinykv_wal::ReadError::Io(error) => is_shortage(error),
+            _ => false,
+        };
+        // Reads of the log are rare, and so are refusals: they would hardly ever meet.
+        if context.random.chance(READ_REFUSED_ONE_IN) || read.as_ref().is_err_and(lacks) {
+            context.report.probe("log_read_again");
+            let again = Work::FetchEntries(request);
+            context.after(SPACE_WAIT, self.id, self.life, again);
+            return;
+        }
+        let entries = match read {
+            // Cut meanwhile: the asker sends a snapshot instead.
+            Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
+            other => other.map_err(|error| ReadError(error.to_string())),
+        };
+        let event = Event::EntriesFetched { request, entries };
+        context.after(FETCH_DELAY, self.id, self.life, Work::Post(Box::new(event)));
+    }
+
+    fn fetch_values(&mut self, context: &mut Context, fetch: ValueFetch) {
+        let Some(running) = &self.running else {
+            return;
+        };
+        context.report.probe("apply_parked_for_a_value");
+        let snapshot = running.engine.lsm().snapshot();
+        let read = |key: &Bytes| snapshot.get(key).map(|value| (key.clone(), value));
+        let values: Result<Vec<_>, _> = fetch.keys.iter().map(read).collect();
+        if let Err(LsmError::Io { source }) = &values
+            && is_shortage(source)
+        {
+            context.report.probe("value_read_again");
+            let again = Work::FetchValues(fetch);
+            context.after(SPACE_WAIT, self.id, self.life, again);
+            return;
+        }
+        let values = values.map_err(|error| ReadError(error.to_string()));
+        let event = Event::ValuesFetched {
+            group: fetch.group,
+            entry: fetch.entry,
+            values,
+        };
+        context.after(FETCH_DELAY, self.id, self.life, Work::Post(Box::new(event)));
+    }
+
+    /// Whether it was done; if not, for want of space, it may be tried again.
+    pub(super) fn engine(
+        &mut self,
+        work: impl FnOnce(&mut Running<S>) -> Result<(), EngineError>,
+    ) -> Result<bool, HostError> {
+        let done = match &mut self.running {
+            Some(running) => work(running),
+            None => Ok(()),
+        };
+        match done {
+            Ok(()) => Ok(true),
+            Err(error) => self.engine_failure(&error).map_or(Ok(false), Err),
+        }
+    }
+
+    /// What the tree holds of a region, for the comparison at the end.
+    pub(crate) fn content(&self, group: GroupId) -> Option<Content> {
+        let running = self.running.as_ref()?;
+        let state = running.regions.get(&group)?;
+        let snapshot = running.engine.lsm().snapshot();
+        let mut pairs = Vec::new();
+        for range in S::ranges(&state.region) {
+            pairs.extend(read_pairs(&snapshot, &range).ok()?);
+        }
+        pairs.retain(|(key, value)| S::is_content(state, key, value));
+        Some(Content {
+            applied: running.engine.applied(group),
+            epoch: state.region.epoch,
+            pairs,
+        })
+    }
+}
+
+/// Who waits for what is not to be proposed any more, because its deadline has passed.
+fn late(event: &Event, now: Duration) -> Option<WaiterId> {
+    match event {
+        Event::Propose(proposal) if proposal.deadline <= now => Some(proposal.waiter),
+        _ => None,
+    }
+}
+
+/// K4: what came too late is refused at once.
+fn check_refused<R>(
+    late: &[WaiterId],
+    replies: &[(WaiterId, Outcome<R>)],
+) -> Result<(), HostError> {
+    let is_refused = |waiter: &WaiterId| {
+        let reply = |(to, outcome): &(WaiterId, Outcome<R>)| {
+            to == waiter && matches!(outcome, Outcome::DefinitelyNot(_))
+        };
+        replies.iter().any(reply)
+    };
+    match late.iter().find(|waiter| !is_refused(waiter)) {
+        Some(waiter) => Err(HostError::Violation(format!(
+            "K4: {waiter:?} is not refused, though its deadline had passed"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn prefetch<S: StateMachine>(running: &Running<S>, keys: &[Bytes]) {
+    for key in keys {
+        // A hint: an error will be met, and reported, by the read it is for.
+        let _ = running.engine.lsm().snapshot().get(key);
+    }
+}

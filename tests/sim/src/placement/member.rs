@@ -1,0 +1,342 @@
+//! One member: its process begins and ends, and the production core of it runs on a [`Host`].
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tinykv_env::{CrashMode, SimEnv};
+use tinykv_node::failure::Failure;
+use tinykv_node::identity::Role;
+use tinykv_node::leader_priority::Shortage;
+use tinykv_node::process::Stop;
+use tinykv_placement::config::InitialCluster;
+use tinykv_placement::core::{
+    Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
+};
+use tinykv_placement::machine::{Machine, SharedState};
+use tinykv_proto::pdpb;
+use tinykv_proto::placement::JoinResponse;
+use tinykv_raft::Term;
+use tinykv_replica::{AdminAction, Event, Region, StoreId};
+use tokio::sync::mpsc;
+
+use super::super::envelope::{identity, starts};
+use super::super::event::{Asked, Asker, Context};
+use super::super::host::{Host, HostError, Work};
+use super::super::process::{AnyHost, Process};
+use super::super::runtime::{Runtime, Syscalls, set_clocks};
+use super::super::store::shortage;
+use super::super::watched::Watched;
+use super::answers::{Streams, answer};
+use super::platform::SimPlatform;
+use super::{Question, Reply};
+
+/// A process of the placement group.
+pub(crate) struct Member {
+    pub(crate) host: Host<Watched<Machine>>,
+    /// The replicated state as applied here.
+    pub(crate) state: SharedState,
+    /// The group that it founds; none if it joined.
+    founds: Option<InitialCluster>,
+    /// Its clocks and the disk with the file `MEMBERS`, on which nothing fails.
+    env: SimEnv,
+    shortage: Shortage,
+    pub(super) life: Option<Life>,
+    /// Whether its process has ended for good.
+    pub(crate) has_left: bool,
+}
+
+/// The core in one life of the process, and whom it waits for.
+pub(super) struct Life {
+    pub(super) service: Service,
+    runtime: Runtime<Watched<Machine>>,
+    streams: Streams,
+    answers: mpsc::UnboundedSender<Said>,
+    said: mpsc::UnboundedReceiver<Said>,
+    /// The last term that it led in,
+    pub(super) led: Option<Term>,
+    /// and how many operators had ended then when it was last looked.
+    pub(super) ended: usize,
+}
+
+/// What a task of the core came to.
+pub(super) enum Said {
+    Reply(Asker, u64, Box<Reply>),
+    /// Timestamps, and whether the member knew the time when it drew them.
+    Timestamps(Asker, u64, pdpb::TsoResponse, bool),
+    /// The process has to end.
+    Failure(Failure),
+}
+
+impl Member {
+    /// A member that founds the group with these.
+    pub(crate) fn founder(host: Host<Watched<Machine>>, founders: &[StoreId]) -> Member {
+        let entry = |id: &StoreId| format!("{}={}", name_of(*id), url_of(&name_of(*id)));
+        let entries: Vec<String> = founders.iter().map(entry).collect();
+        let name = name_of(host.id);
+        let cluster = InitialCluster::parse(&name, &address_of(&name), &entries);
+        Member::new(
+            host,
+            Some(cluster.expect("the names are as they should be")),
+        )
+    }
+
+    /// A member that was added under this name and was told whom it joins.
+    pub(crate) fn joining(host: Host<Watched<Machine>>, name: &str, told: JoinResponse) -> Member {
+        let member = Member::new(host, None);
+        let known = member.known_members();
+        accept(told, (name, &address_of(name)), &known).expect("it was told whom it joins");
+        member
+    }
+
+    fn new(host: Host<Watched<Machine>>, founds: Option<InitialCluster>) -> Member {
+        Member {
+            env: SimEnv::new(host.id.0),
+            host,
+            state: SharedState::default(),
+            founds,
+            shortage: shortage(),
+            life: None,
+            has_left: false,
+        }
+    }
+
+    fn known_members(&self) -> KnownMembers {
+        KnownMembers::open(self.env.shared(), Path::new("")).expect("nothing fails on that disk")
+    }
+
+    /// The core begins on what the process has found.
+    fn begin_core(&mut self) -> Result<(), HostError> {
+        self.env.crash(CrashMode::DropUnsynced);
+        let known_members = Arc::new(self.known_members());
+        let joined = || joined_cluster(&known_members);
+        let cluster = self.founds.clone().or_else(joined).expect("it joined one");
+        let resolver = Arc::new(MemberResolver {
+            credentials: tinykv_tls::Credentials::default(),
+            cluster: cluster.clone(),
+            known_members: Arc::clone(&known_members),
+            state: self.state.clone(),
+        });
+        self.host.resolve_by(resolver);
+        let Some(running) = &self.host.running else {
+            return Ok(());
+        };
+        let is_new = running.is_new;
+        known_members
+            .check_log(is_new, Path::new(""))
+            .map_err(|failure| HostError::Violation(format!("D9: {failure}")))?;
+        let (id, life) = (self.host.id, self.host.life);
+        let directory = Arc::clone(&running.directory);
+        let syscalls = Arc::new(Syscalls::default());
+        let platform = Arc::new(SimPlatform {
+            directory,
+            starts: starts(id, life),
+            env: self.env.clone(),
+            syscalls: Arc::clone(&syscalls),
+        });
+        let core = Core::new(CoreParts {
+            platform,
+            state: self.state.clone(),
+            cluster,
+            known_members,
+            identity: identity(id, Role::Placement, life),
+            data_dir: PathBuf::new(),
+            is_new,
+        });
+        let service = core.service();
+        let (answers, said) = mpsc::unbounded_channel();
+        let mut runtime = Runtime::new(syscalls);
+        let (leader_loop, registration) = core.run(Stop::new());
+        runtime.spawn(leader_loop);
+        let failed = answers.clone();
+        runtime.spawn(async move {
+            if let Err(failure) = registration.await {
+                tell(&failed, Said::Failure(failure));
+            }
+        });
+        self.life = Some(Life {
+            service,
+            runtime,
+            streams: Streams::default(),
+            answers,
+            said,
+            led: None,
+            ended: 0,
+        });
+        Ok(())
+    }
+
+    /// Runs the core until it waits for something, and says what it has to say.
+    fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
+        set_clocks(&self.env, context, &self.host);
+        let (Some(life), Some(running)) = (&mut self.life, &mut self.host.running) else {
+            return Ok(());
+        };
+        for (waiter, outcome) in std::mem::take(&mut running.outcomes) {
+            life.runtime.on_outcome(waiter, &outcome);
+        }
+        let from = Asker::Member {
+            id: self.host.id,
+            life: self.host.life,
+        };
+        life.runtime.run(context, &mut self.host, from, note_step);
+        self.note_leadership(context);
+        while let Some(life) = &mut self.life
+            && let Ok(said) = life.said.try_recv()
+        {
+            match said {
+                Said::Reply(to, call, reply) => {
+                    self.check(context, &reply).map_err(HostError::Violation)?;
+                    context.tell(self.host.id, to, call, *reply);
+                }
+                Said::Timestamps(to, call, response, knows_time) => {
+                    self.check_timestamps(context, &response, knows_time)
+                        .map_err(HostError::Violation)?;
+                    context.tell(self.host.id, to, call, Reply::Timestamps(response));
+                }
+                Said::Failure(failure) => {
+                    context.trace(format_args!("member {} leaves: {failure}", self.host.id));
+                    context.report.probe("member_left");
+                    self.has_left = true;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A question arrives.
+    pub(crate) fn on_question(
+        &mut self,
+        context: &mut Context,
+        asked: Asked,
+    ) -> Result<(), HostError> {
+        let Asked {
+            from,
+            call,
+            question,
+            ..
+        } = asked;
+        let Some(life) = &mut self.life else {
+            return Ok(());
+        };
+        let cluster_id = self.state.read().cluster_id().unwrap_or(0);
+        let (service, answers) = (life.service.clone(), life.answers.clone());
+        match question {
+            Question::RegionHeartbeat(request) => {
+                let task = life
+                    .streams
+                    .send(from, request, cluster_id, service, answers);
+                task.into_iter().for_each(|task| life.runtime.spawn(task));
+            }
+            question => life.runtime.spawn(async move {
+                let said = match answer(&service, from, cluster_id, question).await {
+                    Reply::Timestamps(it) => Said::Timestamps(from, call, it, service.knows_time()),
+                    reply => Said::Reply(from, call, Box::new(reply)),
+                };
+                tell(&answers, said);
+            }),
+        }
+        self.run(context)
+    }
+
+    /// Another member answers.
+    pub(crate) fn on_reply(
+        &mut self,
+        context: &mut Context,
+        call: u64,
+        reply: Reply,
+    ) -> Result<(), HostError> {
+        if let Some(life) = &mut self.life {
+            life.runtime.on_reply(call, reply);
+        }
+        self.run(context)
+    }
+
+    /// The stream of a store's heartbeats broke.
+    pub(crate) fn on_stream_ended(
+        &mut self,
+        context: &mut Context,
+        store: StoreId,
+    ) -> Result<(), HostError> {
+        if let Some(life) = &mut self.life {
+            life.streams.end(store);
+        }
+        self.run(context)
+    }
+
+    /// The routes as this member has them, if it surely leads at this moment.
+    pub(crate) fn routes(&self, context: &Context) -> Option<Vec<Region>> {
+        set_clocks(&self.env, context, &self.host);
+        self.host.running.as_ref()?;
+        self.life.as_ref()?.service.leadership()?;
+        Some(self.state.read().routes().regions().cloned().collect())
+    }
+}
+
+/// Tells the member what a task of it came to.
+pub(super) fn tell(answers: &mpsc::UnboundedSender<Said>, said: Said) {
+    let _process_is_gone = answers.send(said);
+}
+
+fn note_step(context: &mut Context, event: &Event) {
+    let Event::Admin(request) = event else {
+        return;
+    };
+    context.trace(format_args!("placement: {:?}", request.action));
+    context.report.probe(match request.action {
+        AdminAction::TransferLeader { .. } => "member_hands_over_to_leave",
+        _ => "member_step",
+    });
+}
+
+fn name_of(member: StoreId) -> String {
+    format!("member-{member}")
+}
+
+fn address_of(name: &str) -> String {
+    format!("{name}:2379")
+}
+
+/// Where a member is reached that has this name.
+pub(crate) fn url_of(name: &str) -> String {
+    format!("http://{}", address_of(name))
+}
+
+impl Process for Member {
+    fn host(&mut self) -> &mut dyn AnyHost {
+        &mut self.host
+    }
+
+    fn start(&mut self, context: &mut Context) -> Result<(), HostError> {
+        self.life = None;
+        self.shortage = shortage();
+        self.state = SharedState::default();
+        let state = self.state.clone();
+        let factory = Box::new(move |_| Watched(Machine::new(state.clone())));
+        self.host.start(context, factory)?;
+        self.begin_core()?;
+        self.run(context)
+    }
+
+    fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
+        match work {
+            Work::Timer(number) => {
+                let life = self.life.as_mut();
+                if !life.is_some_and(|life| life.runtime.on_timer(number)) {
+                    return Ok(());
+                }
+            }
+            Work::Tick => {
+                self.host.follow_space(context, &mut self.shortage);
+                self.check_leadership(context)
+                    .map_err(HostError::Violation)?;
+                self.host.work(context, Work::Tick)?;
+            }
+            work => self.host.work(context, work)?,
+        }
+        self.run(context)
+    }
+
+    fn end(&mut self) {
+        self.life = None;
+    }
+}

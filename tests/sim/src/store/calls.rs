@@ -1,0 +1,85 @@
+//! Calls of clients, served by the code of the real store.
+
+use tinykv_client::retry::Access;
+use tinykv_replica::{Answer, Outcome, Refusal, WaiterId};
+use tinykv_store::command::Reply;
+use tinykv_store::command::locking::{self, Status};
+
+use super::super::client::{Method, Packet};
+use super::super::event::Context;
+use super::super::host::HostError;
+use super::super::runtime::Syscall;
+use super::Store;
+
+impl Store {
+    /// A client's request arrives.
+    pub(crate) fn on_call(
+        &mut self,
+        context: &mut Context,
+        packet: Packet,
+    ) -> Result<(), HostError> {
+        if let Some(life) = &mut self.life {
+            let Packet {
+                mark,
+                method,
+                bytes,
+            } = packet;
+            let (calls, platform) = (life.calls.clone(), life.platform.clone());
+            let writes = platform.writes.clone();
+            let serve = Box::pin(async move {
+                let syscall = match method.serve(&calls, bytes).await {
+                    Ok(bytes) => Syscall::Answer(Packet {
+                        mark,
+                        method,
+                        bytes,
+                    }),
+                    Err(status) => Syscall::Fail(status.message().to_owned()),
+                };
+                platform.syscalls.make(syscall);
+            });
+            life.runtime.spawn(match method.access() {
+                // A coordinator proposes many commands for one call.
+                Access::Write if method != Method::Together => writes.carry_out(mark, serve),
+                _ => serve,
+            });
+        }
+        self.settle(context)
+    }
+
+    /// The shard answers a request.
+    pub(super) fn on_outcome(
+        &mut self,
+        context: &mut Context,
+        waiter: WaiterId,
+        outcome: &Outcome<Reply>,
+    ) {
+        let write = self.writes.remove(&waiter);
+        match outcome {
+            Outcome::Ok(Answer::Split(_)) => context.report.probe("split_answered"),
+            Outcome::Ok(Answer::Applied { reply, .. }) => match (reply, write) {
+                (Reply::Blocked(_), Some(mark)) => {
+                    context.report.probe("write_met_raw_lock");
+                    context.fates.on_refused(mark);
+                }
+                (Reply::Locking(locking::Answer::LockLost), _) => {
+                    context.report.probe("raw_lock_lost")
+                }
+                (Reply::Locking(locking::Answer::Status(Status::Committed)), _) => {
+                    context.report.probe("raw_transaction_committed")
+                }
+                _ => {}
+            },
+            Outcome::DefinitelyNot(refusal) => {
+                if let Some(mark) = write {
+                    context.fates.on_refused(mark);
+                } else if let Refusal::EpochNotMatch { .. } = refusal {
+                    context.report.probe("outdated_order_ignored");
+                }
+            }
+            _ => {}
+        }
+        if let Some(life) = &mut self.life {
+            life.runtime.on_outcome(waiter, outcome);
+        }
+    }
+}

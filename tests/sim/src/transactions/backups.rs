@@ -1,0 +1,184 @@
+//! Makes backups while everything else goes on, and restores them under new prefixes (B2).
+//!
+//! The contents of a backup enter the histories as reads: of transactional keys at its timestamp, and of the raw keys
+//! of each region at one instant.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_backup::{Place, add, file};
+use tinykv_keys::{Asker, Bounds};
+use tinykv_proto::backup::{ExportRegionRequest, Family, File, Part, RestoreFileRequest, Tally};
+
+use super::net::{GaveUp, Net};
+use super::text;
+use tinykv_checker::{Action, Operation, Outcome};
+use tinykv_isolation::history::History;
+use tinykv_isolation::jobs::list;
+
+pub(super) struct Backups {
+    pub(super) net: Arc<Net>,
+    pub(super) history: Arc<History>,
+    pub(super) place: Place,
+    /// All raw keys; accounts have the same names.
+    pub(super) keys: Vec<String>,
+    /// Gets the reads of raw keys, and what went wrong.
+    pub(super) findings: Sender<Result<Operation, String>>,
+}
+
+impl Backups {
+    pub(super) async fn work(self) {
+        self.place.claim(1).await.expect("it is empty");
+        let mut previous = BTreeMap::new();
+        while !self.net.is_closing() {
+            let _is_tried_again = self.back_up(&mut previous).await;
+            let pause_ms_max = if self.net.chance(2) { 1 } else { 3_000 };
+            self.net
+                .sleep(Duration::from_millis(self.net.below(pause_ms_max)))
+                .await;
+        }
+    }
+
+    async fn back_up(&self, previous: &mut BTreeMap<String, Part>) -> Result<(), GaveUp> {
+        let timestamp = self.net.timestamp().await;
+        self.net
+            .sleep(Duration::from_millis(self.net.below(300)))
+            .await;
+        let mut parts: Vec<Part> = Vec::new();
+        for key in &self.keys {
+            if parts
+                .iter()
+                .any(|part| bounds(part).contains_encoded(key.as_bytes()))
+            {
+                continue;
+            }
+            let mut part = self.export(key, timestamp, previous.get(key)).await?;
+            // Only so soon is a busy region unchanged, with a version that was too new a moment ago.
+            if self.net.chance(2) {
+                part = self
+                    .export(key, self.net.timestamp().await, Some(&part))
+                    .await?;
+            }
+            previous.insert(key.clone(), part.clone());
+            parts.push(part);
+        }
+        if self.net.chance(4) {
+            for file in parts.iter().flat_map(|part| &part.files) {
+                self.restore(file, timestamp).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn export(
+        &self,
+        key: &str,
+        timestamp: u64,
+        known: Option<&Part>,
+    ) -> Result<Part, GaveUp> {
+        let begun = self.net.now();
+        let request = ExportRegionRequest {
+            timestamp,
+            previous: known.and_then(|it| it.stamp),
+            ..Default::default()
+        };
+        let part = self.net.call(key, request).await?.part.unwrap_or_else(|| {
+            self.history.probe("backup_kept_a_region");
+            known.expect("it named the state").clone()
+        });
+        self.record(&part, timestamp, begun).await;
+        Ok(part)
+    }
+
+    async fn record(&self, part: &Part, timestamp: u64, begun: Duration) {
+        let mut values = BTreeMap::new();
+        for described in &part.files {
+            let contents = self
+                .place
+                .read_file(described)
+                .await
+                .expect("it was written");
+            for block in file::blocks(described, contents).expect("it is whole") {
+                let pairs = file::pairs(&block).expect("it is whole");
+                values.extend(
+                    pairs
+                        .iter()
+                        .map(|it| ((described.family(), text(&it.key)), text(&it.value))),
+                );
+            }
+        }
+        let (begin, end) = (begun.as_nanos() as u64, self.net.now().as_nanos() as u64);
+        for key in self
+            .keys
+            .iter()
+            .filter(|key| bounds(part).contains_raw(key.as_bytes()))
+        {
+            let outcome = Outcome::Found(values.remove(&(Family::Raw, key.clone())));
+            let read = Operation {
+                client: u64::MAX,
+                key: key.clone(),
+                action: Action::Get,
+                outcome,
+                begin,
+                end,
+                at_once: Some(end),
+            };
+            self.findings
+                .send(Ok(read))
+                .expect("the bank outlives its tasks");
+        }
+        let accounts = self.keys.iter().flat_map(|key| [key.clone(), list(key)]);
+        for key in accounts.filter(|key| bounds(part).contains_encoded(key.as_bytes())) {
+            self.history.read(
+                &key,
+                timestamp,
+                values.remove(&(Family::Transactional, key.clone())),
+                0,
+            );
+        }
+    }
+
+    /// Raw keys go into a keyspace, where no client's scan meets them.
+    async fn restore(&self, file: &File, timestamp: u64) -> Result<(), GaveUp> {
+        let mut file = file.clone();
+        match file.family() {
+            Family::Raw => file.set_family(Family::KeyspaceRaw),
+            Family::Transactional if !file.last_key.starts_with(b"s") => {}
+            // Copies of copies would grow without end.
+            _ => return Ok(()),
+        }
+        let new_prefix = Bytes::from(format!("s{timestamp}/{}/", self.net.now().as_nanos()));
+        let mut tally = Tally::default();
+        for writes in [true, false] {
+            let mut key = new_prefix.clone();
+            while !key.is_empty() {
+                let (file, new_prefix, start_key) =
+                    (Some(file.clone()), new_prefix.clone(), key.clone());
+                let request = RestoreFileRequest {
+                    file,
+                    new_prefix,
+                    start_key,
+                    writes,
+                    ..Default::default()
+                };
+                let answer = self.net.call_by(Asker::Encoded, key, request).await?;
+                add(&mut tally, &answer.tally.unwrap_or_default());
+                key = answer.resume_key;
+            }
+        }
+        self.history.probe("backup_restored");
+        if tally.equal != file.keys {
+            self.findings
+                .send(Err(format!("B2: {file:?} was restored as {tally:?}")))
+                .expect("the bank outlives its tasks");
+        }
+        Ok(())
+    }
+}
+
+fn bounds(part: &Part) -> Bounds<'_> {
+    Bounds::new(&part.start_key, &part.end_key)
+}

@@ -1,0 +1,188 @@
+//! The ways in which a teller commits: in one phase, asynchronously, or [in two phases](super::two_phases).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb as pb;
+
+use super::net::GaveUp;
+use super::teller::{ABSENT, Plan, TRIES_MAX, Teller};
+use tinykv_isolation::history::{Action, Fate, Write};
+
+impl Teller {
+    pub(super) async fn commit(&self, plan: &Plan) -> Result<(), GaveUp> {
+        let keys = plan.writes.iter().map(|write| &write.key[..]);
+        let is_together = self.net.are_together(keys);
+        match self.net.below(3) {
+            0 if is_together => self.commit_at_once(plan).await,
+            1 => self.commit_asynchronously(plan).await,
+            _ => self.commit_in_two_phases(plan).await,
+        }
+    }
+
+    /// A teller dies between two messages now and then.
+    pub(super) fn live_on(&self) -> Result<(), GaveUp> {
+        match self.net.chance(20) {
+            true => Err(GaveUp),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) async fn commit_at_once(&self, plan: &Plan) -> Result<(), GaveUp> {
+        let request = pb::PrewriteRequest {
+            try_one_pc: true,
+            ..self.prewrite(plan, &plan.writes)
+        };
+        if self.net.chance(2) {
+            self.abandon(&plan.writes[0].key, request.clone()).await?;
+        }
+        let commit = self
+            .lock(&plan.writes[0].key, request.clone())
+            .await?
+            .one_pc_commit_ts;
+        if commit == 0 {
+            return Err(GaveUp);
+        }
+        self.history.probe("transaction_in_one_phase");
+        let fate = Fate::Committed(commit);
+        self.history
+            .decided(plan.number, fate, Some(self.net.now()));
+        match self.net.chance(4) {
+            true => self.replay(&plan.writes[0].key, request, commit).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Gives a commit up while its command is on its way, and reads the key: the read has to wait for its fate.
+    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<(), GaveUp> {
+        let version = self.net.timestamp().await;
+        let _the_audit_finds_out = self.net.call_once(key, request, Some(1)).await;
+        self.read(key, version).await.map(drop)
+    }
+
+    /// Sends a one-phase commit again, as a client does that lost the answer: it gets the same timestamp.
+    async fn replay(
+        &self,
+        key: &str,
+        mut request: pb::PrewriteRequest,
+        commit: u64,
+    ) -> Result<(), GaveUp> {
+        let version = self.net.range_version(key);
+        self.net
+            .sleep(Duration::from_millis(self.net.below(600)))
+            .await;
+        // After a split the other keys may lie in another region.
+        request.mutations.truncate(1);
+        request.pessimistic_actions.truncate(1);
+        let answer = self.net.call(key, request).await?;
+        if answer.errors.is_empty() {
+            assert_eq!(answer.one_pc_commit_ts, commit, "X3: the replay for {key}");
+            let versions = version.zip(self.net.range_version(key));
+            self.history
+                .probe(match versions.is_some_and(|(old, new)| old < new) {
+                    true => "one_phase_replayed_in_a_new_range",
+                    false => "one_phase_replayed",
+                });
+        }
+        Ok(())
+    }
+
+    /// The transaction is committed once all keys are locked; nobody has to be told.
+    async fn commit_asynchronously(&self, plan: &Plan) -> Result<(), GaveUp> {
+        let primary = &plan.writes[0].key;
+        let mut commit = 0;
+        for write in &plan.writes {
+            let mut request = self.prewrite(plan, std::slice::from_ref(write));
+            request.use_async_commit = true;
+            if write.key == *primary {
+                let others = plan.writes[1..]
+                    .iter()
+                    .map(|write| Bytes::from(write.key.clone()));
+                request.secondaries = others.collect();
+            }
+            let locked = self.lock(&write.key, request).await?.min_commit_ts;
+            assert!(locked > plan.start, "a commit has to have a time");
+            commit = commit.max(locked);
+            self.live_on()?;
+        }
+        self.history.probe("transaction_committed_asynchronously");
+        let fate = Fate::Committed(commit);
+        self.history
+            .decided(plan.number, fate, Some(self.net.now()));
+        for Write { key, .. } in &plan.writes {
+            if self.net.chance(4) {
+                return Err(GaveUp);
+            }
+            self.net
+                .call(key, commit_of(plan.start, commit, key))
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn prewrite(&self, plan: &Plan, writes: &[Write]) -> pb::PrewriteRequest {
+        let mutation = |write: &Write| {
+            let (op, value) = match &write.action {
+                Action::Put(value) => (pb::Op::Put, &value[..]),
+                Action::Insert(value) => (pb::Op::Insert, &value[..]),
+                Action::Lock if write.key.ends_with(ABSENT) => (pb::Op::CheckNotExists, ""),
+                Action::Lock => (pb::Op::Lock, ""),
+            };
+            pb::Mutation {
+                op: op.into(),
+                key: Bytes::from(write.key.clone()),
+                value: Bytes::from(value.to_owned()),
+                ..pb::Mutation::default()
+            }
+        };
+        let check = match plan.for_update {
+            0 => pb::prewrite_request::PessimisticAction::SkipPessimisticCheck,
+            _ => pb::prewrite_request::PessimisticAction::DoPessimisticCheck,
+        };
+        pb::PrewriteRequest {
+            mutations: writes.iter().map(mutation).collect(),
+            primary_lock: Bytes::from(plan.writes[0].key.clone()),
+            start_version: plan.start,
+            for_update_ts: plan.for_update,
+            pessimistic_actions: vec![check.into(); writes.len()],
+            lock_ttl: 200 + self.net.below(2_000),
+            min_commit_ts: plan.start.max(plan.for_update) + 1,
+            ..pb::PrewriteRequest::default()
+        }
+    }
+
+    /// Locks keys; locks of others are resolved.
+    pub(super) async fn lock(
+        &self,
+        key: &str,
+        request: pb::PrewriteRequest,
+    ) -> Result<pb::PrewriteResponse, GaveUp> {
+        for _ in 0..TRIES_MAX {
+            let mut answer = self.net.call(key, request.clone()).await?;
+            let Some(error) = answer.errors.pop() else {
+                return Ok(answer);
+            };
+            if let Some(conflict) = &error.conflict {
+                self.history
+                    .probe(match conflict.conflict_ts == request.start_version {
+                        true => "prewrite_after_rollback",
+                        false => "transaction_conflict",
+                    });
+            }
+            if error.already_exist.is_some() {
+                self.history.probe("insertion_came_second");
+            }
+            self.meet(*error.locked.ok_or(GaveUp)?, 0).await?;
+        }
+        Err(GaveUp)
+    }
+}
+
+pub(super) fn commit_of(start_version: u64, commit_version: u64, key: &str) -> pb::CommitRequest {
+    pb::CommitRequest {
+        start_version,
+        keys: vec![Bytes::from(key.to_owned())],
+        commit_version,
+        ..pb::CommitRequest::default()
+    }
+}

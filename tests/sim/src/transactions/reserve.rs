@@ -1,0 +1,100 @@
+//! The pessimistic locks of a teller.
+
+use bytes::Bytes;
+use tinykv_proto::kvrpcpb as pb;
+
+use super::net::GaveUp;
+use super::teller::{TRIES_MAX, Teller};
+use super::text;
+use tinykv_isolation::jobs::Job;
+
+/// The life of a lock that names a former primary key; all other locks live longer.
+pub(super) const STALE_TTL_MS: u64 = 150;
+
+impl Teller {
+    /// Locks a key before it is written. Returns its value, and as of when that was seen.
+    pub(super) async fn reserve(
+        &self,
+        key: &str,
+        primary: &str,
+        start: u64,
+    ) -> Result<(Option<String>, u64), GaveUp> {
+        let mut for_update = start;
+        for _ in 0..TRIES_MAX {
+            let request = pb::PessimisticLockRequest {
+                lock_ttl: 200 + self.net.below(2_000),
+                for_update_ts: for_update,
+                wait_timeout: self.net.below(1_500) as i64 - 100,
+                return_values: true,
+                ..lock_request(key, primary, start)
+            };
+            let mut answer = self.net.call(key, request).await?;
+            match answer.errors.pop() {
+                None => {
+                    let value = (!answer.not_founds[0]).then(|| text(&answer.values[0]));
+                    // Nobody can replace it now, and a reader sees the same.
+                    let read = self.read(key, for_update).await?;
+                    assert_eq!(value, read, "of {key} at {for_update}");
+                    self.history.probe("key_reserved");
+                    return Ok((value, for_update));
+                }
+                Some(error) if error.conflict.is_some() => {
+                    self.history.probe("key_reserved_again");
+                    for_update = self.net.timestamp().await;
+                }
+                Some(pb::KeyError {
+                    deadlock: Some(deadlock),
+                    ..
+                }) => {
+                    assert!(is_circle(&deadlock.wait_chain, start), "{deadlock:?}");
+                    self.history.probe("deadlock_ended");
+                    return Err(GaveUp);
+                }
+                Some(error) => {
+                    self.meet(*error.locked.ok_or(GaveUp)?, 0).await?;
+                }
+            }
+        }
+        Err(GaveUp)
+    }
+
+    /// Leaves a lock that names a secondary key as its primary, as a client does that chooses another primary
+    /// after a failed statement.
+    pub(super) async fn leave_stale_lock(&self, job: &Job, start: u64) -> Result<(), GaveUp> {
+        let unused = self.accounts.iter().find(|it| !job.keys.contains(it));
+        if let Some((key, former_primary)) = unused.zip(job.keys.get(1)) {
+            let request = pb::PessimisticLockRequest {
+                lock_ttl: STALE_TTL_MS,
+                for_update_ts: start,
+                wait_timeout: -1,
+                ..lock_request(key, former_primary, start)
+            };
+            self.net.call(key, request).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn lock_request(key: &str, primary: &str, start: u64) -> pb::PessimisticLockRequest {
+    pb::PessimisticLockRequest {
+        mutations: vec![pb::Mutation {
+            op: pb::Op::PessimisticLock.into(),
+            key: Bytes::from(key.to_owned()),
+            ..pb::Mutation::default()
+        }],
+        primary_lock: Bytes::from(primary.to_owned()),
+        start_version: start,
+        ..pb::PessimisticLockRequest::default()
+    }
+}
+
+/// Whether each transaction waits for the next one, from this one, the youngest, to itself.
+fn is_circle(waits: &[pb::WaitForEntry], start: u64) -> bool {
+    let next = waits.iter().cycle().skip(1);
+    let is_closed = waits
+        .iter()
+        .zip(next)
+        .all(|(wait, next)| wait.wait_for_txn == next.txn);
+    let first = waits.first().map(|wait| wait.txn);
+    is_closed && first == Some(start) && waits.iter().all(|wait| wait.txn <= start)
+}

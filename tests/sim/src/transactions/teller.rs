@@ -1,0 +1,297 @@
+//! A teller: moves money between two accounts by a transaction, and dies in the middle now and then.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_env::Prng;
+use tinykv_proto::kvrpcpb::{self as pb, Context};
+
+use super::net::{GaveUp, Net};
+use super::reserve::STALE_TTL_MS;
+use super::text;
+use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
+use tinykv_isolation::jobs::{Job, list};
+
+/// How often a locked key is tried before a transaction gives up.
+pub(super) const TRIES_MAX: u32 = 60;
+
+/// The end of keys that never get a value. Transactions check that they have none.
+pub(super) const ABSENT: &str = "+absent";
+
+/// A transaction that is to be committed.
+pub(super) struct Plan {
+    pub(super) number: usize,
+    pub(super) start: u64,
+    /// Up to where its keys were seen when it locked them; 0: it did not.
+    pub(super) for_update: u64,
+    /// The primary key first.
+    pub(super) writes: Vec<Write>,
+}
+
+/// What tellers share.
+pub(super) struct Teller {
+    pub(super) net: Arc<Net>,
+    pub(super) history: Arc<History>,
+    pub(super) accounts: Vec<String>,
+}
+
+/// What became of a lock that was met.
+pub(super) enum Met {
+    /// It is gone, or will be.
+    Resolved,
+    /// Its transaction commits later than the reader reads.
+    Later,
+    /// Its transaction goes on.
+    Open,
+}
+
+impl Teller {
+    /// Transfers until the bank closes.
+    pub(super) async fn work(self) {
+        while !self.net.is_closing() {
+            let _may_have_died = match self.net.below(20) {
+                0..4 => self.look_back().await,
+                4 => self.read_at_length().await,
+                5 if self.net.chance(2) => self.look_ahead().await,
+                5 => self.reserve_at_the_safe_point().await,
+                _ => {
+                    let mut random = Prng::new(self.net.below(u64::MAX));
+                    let job = Job::draw(&mut random, self.net.now(), &self.accounts);
+                    self.transact(&job).await
+                }
+            };
+            let pause = Duration::from_millis(self.net.below(80));
+            self.net.sleep(pause).await;
+        }
+        self.history.on_left();
+    }
+
+    /// Finds out what became of each transaction, and reads all accounts a last time.
+    pub(super) async fn audit(self, tellers: usize) {
+        while self.history.left() < tellers {
+            self.net.sleep(Duration::from_millis(50)).await;
+        }
+        while let Some((number, transaction)) = self.history.open_one() {
+            let primary = &transaction.writes[0].key;
+            if let Ok(fate) = self.ask(primary, transaction.start).await {
+                self.history.decided(number, fate, None);
+            }
+        }
+        // A snapshot that waits for locks may outlive the short history of a seed.
+        let (begun, now, found) = 'snapshot: loop {
+            let (begun, now) = (self.net.now(), self.net.timestamp().await);
+            let mut found = Vec::new();
+            for key in self.accounts.iter().flat_map(|it| [it.clone(), list(it)]) {
+                match self.read(&key, now).await {
+                    Ok(value) => found.push((key, value)),
+                    Err(GaveUp) => continue 'snapshot,
+                }
+            }
+            break (begun, now, found);
+        };
+        self.history.begin(Transaction {
+            start: now,
+            begun,
+            found,
+            writes: Vec::new(),
+            fate: Fate::Committed(now),
+            known: None,
+        });
+        self.history.on_audited();
+    }
+
+    /// Asks what became of a transaction, and ends it if it is open.
+    pub(super) async fn ask(&self, primary: &str, start: u64) -> Result<Fate, GaveUp> {
+        let request = pb::CheckTxnStatusRequest {
+            primary_key: Bytes::from(primary.to_owned()),
+            lock_ts: start,
+            current_ts: u64::MAX,
+            rollback_if_not_exist: true,
+            ..pb::CheckTxnStatusRequest::default()
+        };
+        let status = self.net.call(primary, request).await?;
+        Ok(match status.commit_version {
+            _ if status.error.is_some() => Fate::Open,
+            0 if status.forgotten => {
+                self.history.probe("fate_forgotten");
+                Fate::Forgotten
+            }
+            0 => Fate::RolledBack,
+            commit => Fate::Committed(commit),
+        })
+    }
+
+    /// Reads all accounts as they were some time ago.
+    async fn look_back(&self) -> Result<(), GaveUp> {
+        let ago_ms = self.net.below(3_000);
+        let version = self.net.timestamp().await - (ago_ms << 18);
+        for account in &self.accounts {
+            self.read(account, version).await?;
+        }
+        self.history.probe("past_read");
+        Ok(())
+    }
+
+    /// Brings a timestamp that placement has not given out. The history shows whether a store believed it.
+    async fn look_ahead(&self) -> Result<(), GaveUp> {
+        const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+        let version = self.net.timestamp().await + (YEAR_MS << 18);
+        self.read(&self.accounts[0], version).await.map(drop)
+    }
+
+    /// Reads accounts as of one moment, and some time later once more.
+    async fn read_at_length(&self) -> Result<(), GaveUp> {
+        let version = self.net.timestamp().await;
+        for _ in 0..2 {
+            for account in &self.accounts {
+                self.read(account, version).await?;
+            }
+            let pause = Duration::from_millis(self.net.below(3_000));
+            self.net.sleep(pause).await;
+        }
+        Ok(())
+    }
+
+    /// Carries out what a workload wants.
+    async fn transact(&self, job: &Job) -> Result<(), GaveUp> {
+        let begun = self.net.now();
+        let start = self.net.timestamp().await;
+        let is_pessimistic = job.reserves || self.net.chance(3) && !job.is_blind;
+        let mut transaction = Transaction {
+            start,
+            begun,
+            found: Vec::new(),
+            writes: Vec::new(),
+            fate: Fate::Open,
+            known: None,
+        };
+        if is_pessimistic && self.net.chance(6) {
+            self.leave_stale_lock(job, start).await?;
+        }
+        for (index, key) in job.keys.iter().enumerate() {
+            let (before, seen) = match is_pessimistic {
+                true => self.reserve(key, &job.keys[0], start).await?,
+                false if job.is_blind => (None, start),
+                false => (self.read(key, start).await?, start),
+            };
+            // What was reserved stays so until the end, also if nothing is written.
+            let action = job.action(index, before.as_deref(), start);
+            if let Some(action) = action.or(is_pessimistic.then_some(Action::Lock)) {
+                let key = key.clone();
+                transaction.writes.push(Write { key, action, seen });
+            }
+            transaction.found.push((key.clone(), before));
+            if job.pause_ms_max > 0 {
+                let pause = Duration::from_millis(self.net.below(job.pause_ms_max));
+                self.net.sleep(pause).await;
+            }
+        }
+        if !transaction.writes.is_empty() && self.net.chance(8) {
+            transaction.writes.push(Write {
+                key: format!("{}{ABSENT}", job.keys[0]),
+                action: Action::Lock,
+                seen: start,
+            });
+        }
+        let for_update = transaction.writes.iter().map(|write| write.seen).max();
+        let plan = Plan {
+            start,
+            for_update: for_update.filter(|_| is_pessimistic).unwrap_or_default(),
+            writes: transaction.writes.clone(),
+            number: self.history.begin(transaction),
+        };
+        if is_pessimistic && self.net.chance(4) {
+            self.lose_reservation(&plan).await?;
+        }
+        match plan.writes.is_empty() {
+            true => {
+                let fate = Fate::Committed(start);
+                self.history.decided(plan.number, fate, None);
+                Ok(())
+            }
+            false => self.commit(&plan).await,
+        }
+    }
+
+    /// What a key has at this version.
+    pub(super) async fn read(&self, key: &str, version: u64) -> Result<Option<String>, GaveUp> {
+        let mut later = Vec::new();
+        for _ in 0..TRIES_MAX {
+            let request = pb::GetRequest {
+                context: Some(Context {
+                    resolved_locks: later.clone(),
+                    ..Context::default()
+                }),
+                key: Bytes::from(key.to_owned()),
+                version,
+                need_commit_ts: true,
+            };
+            let answer = self.net.call(key, request).await?;
+            let Some(error) = answer.error else {
+                let value = (!answer.not_found).then(|| text(&answer.value));
+                self.history
+                    .read(key, version, value.clone(), answer.commit_ts);
+                return Ok(value);
+            };
+            if error.abort.contains("future") {
+                self.history.probe("future_refused");
+            }
+            if error.abort.contains("safe point") {
+                self.history.probe("past_was_gone");
+            }
+            let lock = *error.locked.ok_or(GaveUp)?;
+            let start = lock.lock_version;
+            if let Met::Later = self.meet(lock, version).await? {
+                later.push(start);
+            }
+        }
+        Err(GaveUp)
+    }
+
+    /// Asks the primary key of a lock what became of its transaction, and carries that out.
+    pub(super) async fn meet(&self, lock: pb::LockInfo, caller: u64) -> Result<Met, GaveUp> {
+        let now = self.net.timestamp().await;
+        let is_expired = (lock.lock_version >> 18) + lock.lock_ttl < now >> 18;
+        if lock.lock_ttl == STALE_TTL_MS {
+            self.history.probe("stale_lock_met");
+        }
+        let primary = text(&lock.primary_lock);
+        let request = pb::CheckTxnStatusRequest {
+            primary_key: lock.primary_lock.clone(),
+            lock_ts: lock.lock_version,
+            caller_start_ts: caller,
+            current_ts: now,
+            rollback_if_not_exist: is_expired,
+            resolving_pessimistic_lock: lock.lock_type() == pb::Op::PessimisticLock,
+            ..pb::CheckTxnStatusRequest::default()
+        };
+        let status = self.net.call(&primary, request).await?;
+        if status.error.is_some() || status.lock_ttl > 0 {
+            if status.action() == pb::Action::MinCommitTsPushed && caller != 0 {
+                self.history.probe("lock_passed_over");
+                return Ok(Met::Later);
+            }
+            self.net
+                .sleep(Duration::from_millis(20 + self.net.below(60)))
+                .await;
+            return Ok(Met::Open);
+        }
+        self.history.probe(match status.commit_version {
+            0 => "orphan_rolled_back",
+            _ => "orphan_committed",
+        });
+        let key = text(&lock.key);
+        let request = pb::ResolveLockRequest {
+            start_version: lock.lock_version,
+            commit_version: status.commit_version,
+            keys: match self.net.chance(2) {
+                true => vec![lock.key],
+                false => Vec::new(),
+            },
+            ..pb::ResolveLockRequest::default()
+        };
+        self.net.call(&key, request).await?;
+        Ok(Met::Resolved)
+    }
+}

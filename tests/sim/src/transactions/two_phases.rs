@@ -1,0 +1,113 @@
+//! A commit in two phases. Its steps are those of `tinykv-client`.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tinykv_client::commit::{self, Commit, Refusal, Step};
+use tinykv_client::{Error, Timestamp, TransactionError};
+
+use super::commit::commit_of;
+use super::net::GaveUp;
+use super::teller::{Plan, Teller};
+use tinykv_isolation::history::{Fate, Write};
+
+/// How long a teller stalls that has lost an answer: longer than most seeds keep their history.
+const STALL_MS: Range<u64> = 3_000..6_000;
+
+impl Teller {
+    pub(super) async fn commit_in_two_phases(&self, plan: &Plan) -> Result<(), GaveUp> {
+        let mut steps = Commit::default();
+        loop {
+            match steps.step() {
+                Step::Lock => {
+                    self.lock_each(plan).await?;
+                    steps.on_locked(Vec::new());
+                }
+                Step::Settle(_) => unreachable!("a teller resolves locks where it meets them"),
+                Step::Draw => steps.on_drawn(Timestamp(self.net.timestamp().await)),
+                Step::Commit(at) => steps.on_answer(self.commit_primary(plan, at.0).await?),
+                Step::Ask => {
+                    steps.on_fate(match self.ask(&plan.writes[0].key, plan.start).await? {
+                        Fate::Committed(at) => commit::Fate::Committed(Timestamp(at)),
+                        Fate::RolledBack => commit::Fate::RolledBack,
+                        Fate::Forgotten => {
+                            self.history.probe("commit_in_doubt_forgotten");
+                            commit::Fate::Forgotten
+                        }
+                        Fate::Open => commit::Fate::Open { is_later: false },
+                    })
+                }
+                Step::Committed(at) => return self.commit_secondaries(plan, at.0).await,
+                Step::Failed(TransactionError::Call(Error::Undetermined { .. })) => {
+                    return Err(GaveUp);
+                }
+                Step::Failed(_) => {
+                    self.history.decided(plan.number, Fate::RolledBack, None);
+                    return Err(GaveUp);
+                }
+            }
+        }
+    }
+
+    /// Clients lock all keys at the same time, so the primary may be the last, and late.
+    async fn lock_each(&self, plan: &Plan) -> Result<(), GaveUp> {
+        let mut order: Vec<&Write> = plan.writes.iter().collect();
+        if self.net.chance(2) {
+            order.reverse();
+        }
+        for write in order {
+            let prewrite = self.prewrite(plan, std::slice::from_ref(write));
+            self.lock(&write.key, prewrite).await?;
+            self.live_on()?;
+            self.maybe_stall(3, 0..50).await;
+        }
+        Ok(())
+    }
+
+    async fn commit_primary(
+        &self,
+        plan: &Plan,
+        at: u64,
+    ) -> Result<Result<Timestamp, Refusal>, GaveUp> {
+        // Readers push the lock beyond this timestamp meanwhile.
+        self.maybe_stall(4, 0..200).await;
+        self.live_on()?;
+        let primary = &plan.writes[0].key;
+        let request = commit_of(plan.start, at, primary);
+        let mut answer = self.net.call(primary, request.clone()).await?;
+        // The answer is lost, and the request is sent again.
+        if self.maybe_stall(12, STALL_MS).await {
+            answer = self.net.call(primary, request).await?;
+        }
+        Ok(match answer.error {
+            None => Ok(Timestamp(answer.commit_version)),
+            Some(error) if error.commit_ts_expired.is_some() => {
+                self.history.probe("commit_timestamp_pushed");
+                Err(Refusal::TooEarly)
+            }
+            Some(_) => Err(Refusal::RolledBack),
+        })
+    }
+
+    async fn commit_secondaries(&self, plan: &Plan, at: u64) -> Result<(), GaveUp> {
+        self.history.probe("transaction_in_two_phases");
+        let known = Some(self.net.now());
+        self.history
+            .decided(plan.number, Fate::Committed(at), known);
+        for Write { key, .. } in &plan.writes[1..] {
+            self.live_on()?;
+            self.net.call(key, commit_of(plan.start, at, key)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the teller has stalled, which it does once in so many times.
+    async fn maybe_stall(&self, one_in: u64, ms: Range<u64>) -> bool {
+        let stalls = self.net.chance(one_in);
+        if stalls {
+            let pause = Duration::from_millis(ms.start + self.net.below(ms.end - ms.start));
+            self.net.sleep(pause).await;
+        }
+        stalls
+    }
+}

@@ -1,0 +1,448 @@
+//! The cluster, its clients and its faults: one seed from beginning to end.
+
+mod admin_call;
+mod clients;
+mod convergence;
+mod faults;
+mod founding;
+mod members;
+mod placement;
+mod size;
+mod topology;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tinykv_env::{CrashMode, Prng};
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{Event, Heartbeat, SnapshotSend, StoreId};
+
+use tinykv_checker::{self as checker, Operation, Violation};
+
+use super::Outcome;
+use super::client::{Client, Packet};
+use super::event::{Context, NOTICE_DELAY, SimEvent};
+use super::faults::Plan;
+use super::host::{Host, HostError, Hurt, Work};
+use super::network::{Network, Weather};
+use super::placement::{Contacts, Member};
+use super::process::{AnyHost, Process};
+use super::setup::Setup;
+use super::store::{FIRST_STORE, Store, store_id};
+use super::transactions::Bank;
+use super::workload::{self, Keys, Workload};
+
+use self::convergence::{Healed, LIVENESS_LIMIT};
+use self::founding::{Founding, Ids};
+use self::members::Newcomer;
+use self::size::Size;
+
+/// Fewer operations than that are no proof of anything.
+const SUCCEEDED_MIN: u64 = 9;
+
+/// In fair weather a cluster is founded within this time.
+const FOUNDING_MAX: Duration = Duration::from_secs(10);
+
+/// Far above what the longest run takes.
+const EVENTS_MAX: u64 = 5_000_000;
+
+/// One run.
+pub(super) struct World {
+    context: Context,
+    stores: Vec<Store>,
+    /// The placement group; empty in the seeds in which the world itself does its work.
+    members: Vec<Member>,
+    /// Processes that are to join it.
+    newcomers: Vec<Newcomer>,
+    /// Members that somebody wanted to leave.
+    removals_of_members: Vec<PeerId>,
+    /// Whom each client takes for the members of placement, by number.
+    contacts: Vec<Contacts>,
+    clients: Vec<Client>,
+    /// Clients of transactions; its number is that behind the last client.
+    bank: Option<Bank>,
+    workload: Box<dyn Workload>,
+    plan: Plan,
+    /// All keys there are.
+    keys: Vec<String>,
+    ids: Ids,
+    founding: Founding,
+    setup: Setup,
+    size: Size,
+    /// Removals that were asked for, by region, with its membership's version then: while that
+    /// stands, a voter may be about to go.
+    removals: BTreeMap<GroupId, u64>,
+    /// Faults that came so far.
+    struck: u64,
+    history: Vec<Operation>,
+    /// Writes of the liveness phase.
+    last_writes: u64,
+    safety_until: Duration,
+    /// Set when the faults are over: by when the cluster must be whole again.
+    healed: Option<Healed>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, setup: &Setup, keep_trace: bool) -> World {
+        let mut random = Prng::new(seed);
+        let size = Size::draw(setup.profile, &mut random);
+        let weather = Weather::draw(&mut random).limited(setup);
+        let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
+        let count = size.stores;
+        let stores: Vec<Store> = (0..count)
+            .map(|index| {
+                let mut host = Host::new(store_id(index), &mut random).limited(setup);
+                if setup.allows("sleep") {
+                    host.config.hibernate_after_ticks = size.hibernate_after;
+                }
+                let contacts = Contacts::new(member_ids.clone());
+                host.withholds_one_in = size.withholds_one_in;
+                Store::new(host, contacts)
+            })
+            .collect();
+        let members: Vec<Member> = member_ids
+            .iter()
+            .map(|id| {
+                let host = Host::new(*id, &mut random).limited(setup);
+                Member::founder(host, &member_ids)
+            })
+            .collect();
+        let kinds = Keys::draw(size.keys_times, &mut random);
+        let keys = kinds.all();
+        let (fewest, most) = setup.profile.clients();
+        let mut clients: Vec<Client> = (0..random.between(fewest, most) as usize)
+            .map(|id| Client::new(id, keys.clone(), random.fork()))
+            .collect();
+        let most = setup
+            .clients
+            .map_or(usize::MAX, |most| most.max(1) as usize);
+        clients.truncate(most);
+        let has_bank = !members.is_empty() && random.chance(2);
+        let bank = has_bank.then(|| Bank::new(clients.len(), keys.clone(), random.fork()));
+        let mut workload = workload::draw(&kinds, clients.len(), &mut random);
+        if has_bank {
+            workload.allow_transactions();
+        }
+        let plan = Plan::draw(random.fork());
+        World {
+            context: Context::new(Network::new(Weather::FAIR), random, keep_trace),
+            ids: Ids::after(FIRST_STORE + count as u64),
+            founding: Founding::new(weather),
+            setup: setup.clone(),
+            size,
+            removals: BTreeMap::new(),
+            struck: 0,
+            stores,
+            members,
+            newcomers: Vec::new(),
+            removals_of_members: Vec::new(),
+            contacts: vec![Contacts::new(member_ids); clients.len() + 1],
+            clients,
+            bank,
+            workload,
+            plan,
+            keys,
+            history: Vec::new(),
+            last_writes: 0,
+            safety_until: FOUNDING_MAX,
+            healed: None,
+        }
+    }
+
+    /// Everything from bootstrap to the verdict: what must never happen and did.
+    pub(super) fn run(&mut self) -> Option<String> {
+        self.live().err().or_else(|| self.judge().err())
+    }
+
+    /// What there is to tell of a run.
+    pub(super) fn into_outcome(self, violation: Option<String>) -> Outcome {
+        let mut report = self.context.report;
+        report.simulated = self.context.schedule.now();
+        if self.context.network.replayed > 0 {
+            report.probe("replayed");
+        }
+        report.trace_hash = self.context.trace.hash();
+        Outcome {
+            report,
+            violation,
+            trace: self.context.trace.text().map(str::to_owned),
+            struck: self.struck,
+        }
+    }
+
+    fn live(&mut self) -> Result<(), String> {
+        self.found()?;
+        loop {
+            if self.healed.is_none() && self.context.now() >= self.safety_until {
+                if !self.founding.is_done() {
+                    return Err(format!("not founded within {FOUNDING_MAX:?}"));
+                }
+                self.heal()?;
+            }
+            let until = match self.healed {
+                None => self.safety_until,
+                Some(_) => self.safety_until + LIVENESS_LIMIT + Duration::from_secs(1),
+            };
+            let Some(event) = self.context.schedule.next(until) else {
+                if self.healed.is_some() {
+                    return Err("nothing happens any more".to_owned());
+                }
+                continue;
+            };
+            self.context.report.events += 1;
+            if self.context.report.events > EVENTS_MAX {
+                return Err(format!("more than {EVENTS_MAX} events: it runs in circles"));
+            }
+            self.happen(event)?;
+            self.run_errands();
+            if self.healed.as_ref().is_some_and(Healed::is_whole) {
+                return Ok(());
+            }
+        }
+    }
+
+    fn judge(&mut self) -> Result<(), String> {
+        let succeeded = self.context.report.succeeded;
+        if succeeded < SUCCEEDED_MIN {
+            return Err(format!(
+                "it proves little: {succeeded} operations succeeded"
+            ));
+        }
+        if let Some(bank) = &self.bank {
+            self.history.extend(bank.check()?);
+            for probe in bank.take_probes() {
+                self.context.report.probe(probe);
+            }
+        }
+        let checked = checker::check(&self.history).map(|_| ());
+        checked.map_err(|violation| match violation {
+            Violation::Torn(_) => format!("C4: {violation}"),
+            _ => format!("C1: {violation}"),
+        })
+    }
+
+    fn happen(&mut self, event: SimEvent) -> Result<(), String> {
+        match event {
+            SimEvent::Work { at, life, work } => self.work(at, life, work)?,
+            SimEvent::Deliver { envelope } => {
+                let (host, context) = self.host_and_context(envelope.to);
+                host.deliver(context, &envelope);
+            }
+            SimEvent::Hear {
+                to,
+                from,
+                heartbeat,
+            } => self.hear(to, from, heartbeat),
+            SimEvent::Snapshot {
+                from,
+                life,
+                send,
+                data,
+            } => self.on_snapshot(from, life, *send, &data)?,
+            SimEvent::Call { to, packet } => self.on_call(to, packet)?,
+            SimEvent::Answer { packet } => self.on_answer(&packet),
+            SimEvent::Broken {
+                client,
+                attempt,
+                sent,
+            } => {
+                self.on_broken(client, attempt, sent);
+            }
+            SimEvent::Locate {
+                client,
+                attempt,
+                key,
+            } => self.locate(client, attempt, key),
+            SimEvent::Remind { client, attempt } => self.on_reminder(client, attempt),
+            SimEvent::Begin { client } => self.begin(client),
+            SimEvent::Fault { kind, fault } => self.on_fault(kind, fault),
+            SimEvent::Restart { at, life } => {
+                let host = self.host(at);
+                if host.life() == life && !host.is_running() {
+                    self.context.trace(format_args!("store {at} starts"));
+                    self.start(at)?;
+                }
+            }
+            SimEvent::FreeDisk { at } => self.host(at).computer().env.set_capacity(None),
+            SimEvent::Relent { at } => drop(self.host(at).computer().env.clear_faults()),
+            SimEvent::Willing { at } => self.become_willing(at),
+            SimEvent::Unreachable { at, store } => self.on_unreachable(at, store)?,
+            SimEvent::Ask(asked) => self.on_question(*asked)?,
+            SimEvent::Told(told) => self.on_told(*told)?,
+            SimEvent::Knock { newcomer } => self.knock(newcomer),
+            SimEvent::Draw { client } => self.draw(client),
+            SimEvent::Found => self.go_on_founding(),
+            SimEvent::Look => self.look()?,
+        }
+        Ok(())
+    }
+
+    /// The data of a snapshot arrives; its sender hears of it.
+    fn on_snapshot(
+        &mut self,
+        from: StoreId,
+        life: u64,
+        send: SnapshotSend,
+        data: &[(bytes::Bytes, bytes::Bytes)],
+    ) -> Result<(), String> {
+        let (group, to) = (send.message.group, send.message.to);
+        let (host, context) = self.host_and_context(to.store);
+        let received = host.receive_snapshot(context, send, data);
+        let delivered = matches!(received, Ok(true));
+        context.snapshot_sent(from, life, group, to.id, delivered);
+        self.settle(to.store, received.map(|_| ()))
+    }
+
+    /// Work of one process in one of its lives; a paused one does it later.
+    fn work(&mut self, at: StoreId, life: u64, work: Work) -> Result<(), String> {
+        let now = self.context.now();
+        let host = self.host(at);
+        if host.life() != life || !host.is_running() {
+            return Ok(());
+        }
+        let paused_until = host.computer().paused_until;
+        if paused_until > now {
+            self.context.after(paused_until - now, at, life, work);
+            return Ok(());
+        }
+        let (process, context) = self.process_and_context(at);
+        let outcome = process.work(context, work);
+        self.settle(at, outcome)
+    }
+
+    /// A heartbeat between stores; a paused one hears it later.
+    fn hear(&mut self, to: StoreId, from: StoreId, heartbeat: Heartbeat) {
+        let now = self.context.now();
+        let (host, context) = self.host_and_context(to);
+        let paused_until = host.computer().paused_until;
+        if paused_until > now {
+            let hear = SimEvent::Hear {
+                to,
+                from,
+                heartbeat,
+            };
+            context.schedule.after(paused_until - now, hear);
+        } else {
+            host.hear(context, from, heartbeat);
+        }
+    }
+
+    fn on_call(&mut self, to: StoreId, packet: Packet) -> Result<(), String> {
+        let now = self.context.now();
+        let store = &mut self.stores[index_of(to)];
+        let paused_until = store.host.computer.paused_until;
+        if paused_until > now {
+            let call = SimEvent::Call { to, packet };
+            self.context.schedule.after(paused_until - now, call);
+            return Ok(());
+        }
+        if store.host.running.is_none() {
+            self.refuse_connection(to, packet.mark);
+            return Ok(());
+        }
+        let outcome = store.on_call(&mut self.context, packet);
+        self.settle(to, outcome)
+    }
+
+    fn post(&mut self, to: StoreId, event: Event) {
+        let (host, context) = self.host_and_context(to);
+        host.post(context, event);
+    }
+
+    fn start(&mut self, at: StoreId) -> Result<(), String> {
+        let (process, context) = self.process_and_context(at);
+        let outcome = process.start(context);
+        self.settle(at, outcome)
+    }
+
+    /// A machine that reached its crash point is down; it comes back later.
+    fn settle(&mut self, at: StoreId, outcome: Result<(), HostError>) -> Result<(), String> {
+        let host = self.host(at);
+        match outcome {
+            Ok(()) if host.is_running() && host.computer().sync_has_failed() => Err(format!(
+                "D4: a sync of store {at} failed, and the process goes on"
+            )),
+            Ok(()) => {
+                self.let_leave(at);
+                Ok(())
+            }
+            Err(HostError::Violation(what)) => Err(what),
+            Err(HostError::Crashed) => {
+                self.context.report.probe("crashed_inside_an_io");
+                let mode = self.host(at).computer().crash_mode;
+                self.crash(at, mode);
+                Ok(())
+            }
+            Err(HostError::SyncFailed) => {
+                self.context.report.probe("ended_after_a_failed_sync");
+                self.host(at).computer().hurt = Some(Hurt::FailedSync);
+                self.crash(at, CrashMode::KeepAll);
+                Ok(())
+            }
+            Err(HostError::Lacking) => {
+                self.context.report.probe("start_refused_by_the_system");
+                self.crash(at, CrashMode::KeepAll);
+                Ok(())
+            }
+        }
+    }
+
+    fn crash(&mut self, at: StoreId, mode: CrashMode) {
+        self.context
+            .trace(format_args!("store {at} crashes, {mode:?}"));
+        self.stop(at, mode);
+        let life = self.host(at).life();
+        let downtime = self.plan.downtime();
+        let restart = SimEvent::Restart { at, life };
+        self.context.schedule.after(downtime, restart);
+    }
+
+    /// A process is gone, and others notice that.
+    fn stop(&mut self, at: StoreId, mode: CrashMode) {
+        let (process, _) = self.process_and_context(at);
+        process.end();
+        process.host().crash(mode);
+        for other in self.addresses() {
+            let notice = SimEvent::Unreachable {
+                at: other,
+                store: at,
+            };
+            self.context.schedule.after(NOTICE_DELAY, notice);
+        }
+        self.break_connections(at);
+    }
+
+    /// All processes that run or will again.
+    fn addresses(&self) -> Vec<StoreId> {
+        let members = self.living_members().map(|member| member.host.id);
+        let stores = self.stores.iter().filter(|store| !store.has_left);
+        members.chain(stores.map(|store| store.host.id)).collect()
+    }
+
+    /// All stores.
+    fn store_ids(&self) -> impl Iterator<Item = StoreId> {
+        self.stores.iter().map(|store| store.host.id)
+    }
+
+    fn host(&mut self, at: StoreId) -> &mut dyn AnyHost {
+        self.host_and_context(at).0
+    }
+
+    fn host_and_context(&mut self, at: StoreId) -> (&mut dyn AnyHost, &mut Context) {
+        let (process, context) = self.process_and_context(at);
+        (process.host(), context)
+    }
+
+    fn process_and_context(&mut self, at: StoreId) -> (&mut dyn Process, &mut Context) {
+        let process: &mut dyn Process = match self.member_index(at) {
+            Some(index) => &mut self.members[index],
+            None => &mut self.stores[index_of(at)],
+        };
+        (process, &mut self.context)
+    }
+}
+
+fn index_of(store: StoreId) -> usize {
+    (store.0 - FIRST_STORE) as usize
+}

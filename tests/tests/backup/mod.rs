@@ -1,0 +1,68 @@
+//! Backup, restore and clone, by the command line, on clusters of real processes.
+
+mod bad_input;
+mod faults;
+mod moment;
+mod round_trip;
+mod s3;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tinykv_client::{Bytes, Options, RawClient};
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, scenario};
+use tinykv_env::Prng;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A running cluster with regions that begin at `k1` to `k4`. Commands run in the directory of its logs.
+async fn cluster(stores: usize) -> Cluster {
+    let mut planned = Cluster::new(crate::binary(), 1, stores).expect("a plan");
+    let credentials = planned.log_dir().join("credentials").display().to_string();
+    for node in planned.nodes() {
+        planned
+            .site(node)
+            .environment
+            .push(("TINYKV_BACKUP_CREDENTIALS".to_owned(), credentials.clone()));
+    }
+    let cluster = scenario::start(planned).await.expect("it starts");
+    split(&cluster.placements(), &["k1", "k2", "k3", "k4"], PATIENCE)
+        .await
+        .expect("it splits");
+    cluster
+}
+
+fn client(placements: &[String]) -> RawClient {
+    RawClient::new(placements, Options { deadline: PATIENCE })
+}
+
+/// Writes `k000` to `k499`, with 4 KiB each that cannot be compressed.
+async fn fill(cluster: &Cluster, seed: u64) {
+    let mut random = Prng::new(seed);
+    let mut value = || {
+        (0..512)
+            .flat_map(|_| random.next_u64().to_le_bytes())
+            .collect::<Bytes>()
+    };
+    let pairs: Vec<_> = (0..500)
+        .map(|number| (format!("k{number:03}").into(), value()))
+        .collect();
+    while let Err(error) = client(&cluster.placements()).batch_put(pairs.clone()).await {
+        assert!(error.is_undetermined(), "{error}");
+    }
+}
+
+/// The files of a folder, by name.
+fn files(cluster: &Cluster, folder: &str) -> Vec<PathBuf> {
+    let entries = cluster
+        .log_dir()
+        .join(folder)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
+    files.sort();
+    files
+}

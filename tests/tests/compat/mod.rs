@@ -1,0 +1,36 @@
+//! What was released stays: data of each version opens whole in this one, and flags, subcommands
+//! and metrics are only added.
+//!
+//! `tests/compat/` has a directory for each released version, named after its commit:
+//!
+//! * `cluster.tar.zst`: the data directories `data/placement-1` and `data/store-*` of processes
+//!   that were killed with -9, and `cluster.jsonl.zst`: what `tinykv-ctl export` wrote of them.
+//! * `standalone.tar.zst`: the directory `data` of an embedded store with small options, and
+//!   `standalone.tsv.zst`: its keys and values, escaped as Rust does.
+//! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: name and type of
+//!   every metric.
+//!
+//! The test `backup` restores the samples in `tests/compat/backups`.
+
+mod archive;
+mod cluster;
+mod flags;
+mod standalone;
+mod upgrade;
+
+use std::path::{Path, PathBuf};
+
+use crate::binary;
+
+/// The directories of all released versions.
+fn versions() -> Vec<PathBuf> {
+    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("compat");
+    let entries = std::fs::read_dir(all).expect("the directory of versions");
+    let mut versions: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("an entry").path())
+        .filter(|path| !path.ends_with("backups"))
+        .collect();
+    versions.sort();
+    assert!(!versions.is_empty(), "no version is there");
+    versions
+}

@@ -1,0 +1,63 @@
+//! Clients that people already have, unchanged, against clusters of real processes.
+//!
+//! What a machine lacks (redis-cli, a Python with the client) is skipped with a line that begins
+//! with SKIPPED.
+
+mod juicefs;
+mod oracle;
+mod redis;
+#[cfg(feature = "go")]
+mod redis_go;
+mod redis_node;
+mod redis_python;
+mod redis_rust;
+mod resp;
+mod resp_load;
+#[cfg(feature = "tikv-client")]
+mod tikv_changes;
+mod tikv_python;
+#[cfg(feature = "tikv-client")]
+mod tikv_rust;
+#[cfg(feature = "tikv-client")]
+mod tikv_transactions;
+
+use std::time::Duration;
+
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, scenario};
+
+use crate::{binary, within_limit};
+
+/// Names a Python that has the clients: the gate makes one.
+const PYTHON: &str = "TINYKV_TEST_PYTHON";
+
+/// How long splits may take before a test begins.
+const SPLIT_LIMIT: Duration = Duration::from_secs(60);
+
+/// Borders of regions within the keys that the tests use; with those of the bootstrap, far more
+/// than eight regions.
+const BORDERS: [&str; 8] = [
+    "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",
+];
+
+/// A cluster with a region from each border to the next.
+fn cluster() -> Cluster {
+    let planned = Cluster::new(binary(), 1, 3).expect("a plan");
+    within_limit(async {
+        let cluster = scenario::start(planned).await?;
+        let done = split(&cluster.placements(), &BORDERS, SPLIT_LIMIT).await;
+        done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
+        Ok(cluster)
+    })
+}
+
+/// Says loudly that something was not tested.
+fn skip(what: &str, why: &str) {
+    println!("SKIPPED: {what}: {why}");
+    eprintln!("SKIPPED: {what}: {why}");
+}
+
+/// The key with a number: numbers from 0 to 199 lie in nine regions.
+fn key(number: u32) -> String {
+    format!("k{number:03}")
+}

@@ -1,0 +1,41 @@
+//! Tests on clusters of real processes. They are one program, because each program compiles the
+//! client again and links the whole product.
+
+mod backup;
+mod chaos;
+mod command_line;
+mod compat;
+mod copies;
+mod explain;
+mod foreign;
+mod kill9;
+mod limits;
+mod offline;
+mod security;
+mod transactions;
+mod unreachable;
+
+use std::path::Path;
+use std::time::Duration;
+
+/// A test that has not ended by then has failed.
+const TIME_LIMIT: Duration = Duration::from_secs(180);
+
+/// Returns the program that plays every role, and the command line.
+fn binary() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_role"))
+}
+
+/// Runs `work` to its end, and panics if it fails or exceeds [`TIME_LIMIT`].
+fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    let result = runtime.block_on(async { tokio::time::timeout(TIME_LIMIT, work).await });
+    match result {
+        Ok(Ok(value)) => value,
+        Ok(Err(problem)) => panic!("{problem}"),
+        Err(_) => panic!("not done within {TIME_LIMIT:?}"),
+    }
+}

@@ -1,0 +1,185 @@
+//! TLS, identities and grants, on clusters of real processes.
+
+mod bad_input;
+mod callers;
+mod clients;
+mod grants;
+mod guide;
+mod redis;
+mod rotation;
+mod rpcs;
+mod strangers;
+#[cfg(feature = "tikv-client")]
+mod tikv_rust;
+
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use tinykv_client::{Credentials, Options, RawClient, Tls};
+use tinykv_cluster::{Cluster, Node};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+use tokio::time::{interval, timeout};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_role");
+/// Nothing here is about speed, and other tests share the machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The password that commands read from standard input.
+const PASSWORD: &str = "correct: hörse";
+
+/// A cluster, with its administrator's certificates and profile beside its logs.
+struct Secured {
+    cluster: Cluster,
+}
+
+impl Secured {
+    /// No process runs, and none is told of the certificates yet.
+    async fn planned(members: usize, stores: usize) -> Secured {
+        let cluster = Cluster::new(Path::new(PROGRAM), members, stores).expect("a plan");
+        let secured = Secured { cluster };
+        secured.done("cert init --host 127.0.0.1").await;
+        secured
+    }
+
+    /// One member and one store with authentication enabled. `reader` and `writer` have `a/`, `other` has `b/`.
+    async fn running() -> Secured {
+        let mut secured = Secured::planned(1, 1).await;
+        for node in secured.cluster.nodes() {
+            secured.set_tls(node, "required");
+        }
+        secured.cluster.start_all().expect("they start");
+        secured.save_profile().await;
+        secured.until_healthy().await;
+        for line in [
+            "user add admin admin --cluster",
+            "user add reader read --prefix a/ --password",
+            "user add other write --prefix b/ --password",
+            "user add writer write --prefix a/ --password",
+            "cert issue writer",
+            "auth enable",
+        ] {
+            secured.done(line).await;
+        }
+        secured
+    }
+
+    fn set_tls(&mut self, node: Node, mode: &str) {
+        let file = |name| self.file(name).display().to_string();
+        let settings = [
+            ("TINYKV_TLS", mode.to_owned()),
+            ("TINYKV_TLS_CA", file("certs/ca.crt")),
+            ("TINYKV_TLS_CERT", file("certs/process.crt")),
+            ("TINYKV_TLS_KEY", file("certs/process.key")),
+        ];
+        self.cluster.site(node).environment = settings
+            .map(|(name, value)| (name.to_owned(), value))
+            .into();
+    }
+
+    async fn save_profile(&self) {
+        self.done("profile save --tls-ca certs/ca.crt --tls-cert certs/admin.crt --tls-key certs/admin.key").await;
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.cluster.log_dir().join(name)
+    }
+
+    async fn ctl(&self, line: &str) -> Output {
+        let mut child = Command::new(PROGRAM)
+            .args(line.split(' '))
+            .current_dir(self.file(""))
+            .env("XDG_CONFIG_HOME", self.file("config"))
+            .env("TINYKV_PLACEMENT", self.cluster.placements().join(","))
+            .env("TINYKV_PASSWORD", PASSWORD)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("it starts");
+        let typed = format!("{PASSWORD}\r\n");
+        let _may_have_ended = child
+            .stdin
+            .take()
+            .expect("piped")
+            .write_all(typed.as_bytes())
+            .await;
+        timeout(PATIENCE, child.wait_with_output())
+            .await
+            .expect(line)
+            .expect("its output")
+    }
+
+    async fn done(&self, line: &str) -> String {
+        let output = self.ctl(line).await;
+        assert!(
+            output.status.success(),
+            "{line}: {output:?}\n{}",
+            self.cluster.logs()
+        );
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    async fn refused(&self, line: &str, sentence: &str) {
+        let output = self.ctl(line).await;
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && told.contains(sentence),
+            "{line}: {told}"
+        );
+    }
+
+    async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+        let mut look = interval(Duration::from_millis(100));
+        let wait = async {
+            while !holds().await {
+                look.tick().await;
+            }
+        };
+        assert!(
+            timeout(PATIENCE, Box::pin(wait)).await.is_ok(),
+            "never: {what}\n{}",
+            self.cluster.logs()
+        );
+    }
+
+    async fn until_healthy(&self) {
+        for node in self.cluster.nodes() {
+            let healthy =
+                tinykv_cluster::health::wait_until_healthy(self.cluster.address(node), PATIENCE)
+                    .await;
+            assert_eq!(healthy, Ok(()), "{}", self.cluster.logs());
+        }
+        self.until("healthy", async || {
+            self.ctl("status").await.status.success()
+        })
+        .await;
+    }
+
+    fn tls(&self) -> Tls {
+        Tls::new(self.file("certs/ca.crt")).expect("the authority")
+    }
+
+    fn certificate(&self, name: &str) -> Credentials {
+        let file = |kind| self.file(&format!("certs/{name}.{kind}"));
+        let tls = Tls::with_certificate(self.file("certs/ca.crt"), file("crt"), file("key"));
+        Credentials::certificate(tls.expect("they fit"))
+    }
+
+    fn password(&self, user: &str) -> Credentials {
+        Credentials::password(self.tls(), user, PASSWORD)
+    }
+
+    fn client(&self, credentials: Credentials) -> RawClient {
+        RawClient::new_with(
+            &self.cluster.placements(),
+            Options { deadline: PATIENCE },
+            credentials,
+        )
+    }
+}
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}

@@ -1,0 +1,83 @@
+//! Transactions of TinyKV's own client, against a cluster of real processes with many regions.
+
+mod bank;
+mod command_line;
+mod crash;
+mod locks;
+mod raw;
+mod reads;
+
+#[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
+#[path = "../../../client/examples/transactions.rs"]
+mod example;
+
+use std::time::Duration;
+
+use tinykv_client::{TransactionClient, TransactionError, TransactionOptions};
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, scenario};
+
+use crate::TIME_LIMIT;
+
+/// How long splits may take before a test begins.
+const SPLIT_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long a call may take: machines that build and test at the same time are slow.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Borders of regions within the keys that the tests use.
+const BORDERS: [&str; 8] = [
+    "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",
+];
+
+/// Starts a cluster with a region from each border to the next, and does something with a client of it.
+fn with_cluster(
+    work: impl AsyncFnOnce(&Cluster, TransactionClient) -> Result<(), TransactionError>,
+) {
+    let binary = crate::binary();
+    let planned = Cluster::new(binary, 1, 3).expect("a plan");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    let all = async {
+        let cluster = scenario::start(planned).await?;
+        let told = |problem: String| format!("{problem}\n{}", cluster.logs());
+        let done = split(&cluster.placements(), &BORDERS, SPLIT_LIMIT).await;
+        done.map_err(told)?;
+        let client = connect(&cluster, TransactionOptions::default().deadline(PATIENCE)).await;
+        let client = client.map_err(|error| told(error.to_string()))?;
+        let done = work(&cluster, client).await;
+        done.map_err(|error| told(error.to_string()))
+    };
+    match runtime.block_on(async { tokio::time::timeout(TIME_LIMIT, all).await }) {
+        Ok(Ok(())) => {}
+        Ok(Err::<_, String>(problem)) => panic!("{problem}"),
+        Err(_) => panic!("not done within {TIME_LIMIT:?}"),
+    }
+}
+
+async fn connect(
+    cluster: &Cluster,
+    options: TransactionOptions,
+) -> Result<TransactionClient, TransactionError> {
+    TransactionClient::connect(&cluster.placements(), options).await
+}
+
+/// The key with a number: numbers from 0 to 199 lie in nine regions.
+fn key(number: u32) -> String {
+    format!("k{number:03}")
+}
+
+/// Waits until placement's clock, by which locks expire, has gone on for so long.
+async fn await_age(client: &TransactionClient, age: Duration) -> Result<(), TransactionError> {
+    let (begun, mut look) = (
+        client.now().await?,
+        tokio::time::interval(Duration::from_millis(20)),
+    );
+    while client.now().await?.before(age).unix_ms() <= begun.unix_ms() {
+        look.tick().await;
+    }
+    Ok(())
+}
