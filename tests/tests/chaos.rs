@@ -24,7 +24,7 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         Ok(End::Done(reports, skipped)) => {
             assert_eq!((reports.len(), skipped.len()), (2, 0), "{skipped:?}");
         }
-        Ok(End::Skipped(reason)) => println!("SKIPPED: {reason}"),
+        Ok(End::Skipped(reason)) => tinykv_cluster::skip("chaos", &reason),
         Ok(End::Interrupted) => panic!("interrupted"),
         Err(problem) => panic!("{problem}"),
     }

@@ -23,6 +23,7 @@ pub mod relocation;
 pub mod resp;
 pub mod scenario;
 mod site;
+mod skip;
 pub mod tally;
 mod usage;
 
@@ -32,6 +33,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub use ports::free_ports;
 pub use site::{Output, Site};
+pub use skip::skip;
 pub use usage::Usage;
 
 /// Which process of a cluster, counted from 0 within its role.

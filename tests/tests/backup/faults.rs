@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_cluster::{Cluster, scenario, skip};
 
 use super::{cluster, files, fill};
 
@@ -44,7 +44,7 @@ async fn a_full_target_gets_no_manifest_and_keeps_its_files() {
     let disk = Disk(cluster.log_dir().join("b"));
     std::fs::create_dir(&disk.0).expect("made");
     if !disk.mount("size=1m") {
-        return println!("SKIPPED: a full target needs root, to mount a small disk");
+        return skip("a full backup target", "mounting a small disk needs root");
     }
     fill(&cluster, 1).await;
     cluster.refused("backup create b --wait", "No space left");

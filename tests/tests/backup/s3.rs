@@ -18,7 +18,7 @@ const SECRET: &str = "a-secret-for-this-test";
 #[tokio::test]
 async fn a_bucket_that_refuses_goes_away_and_comes_back() {
     let Ok(program) = std::env::var("TINYKV_TEST_MINIO") else {
-        return println!("SKIPPED: backups to S3: TINYKV_TEST_MINIO names no program");
+        return tinykv_cluster::skip("backups to S3", "TINYKV_TEST_MINIO is not set");
     };
     let (cluster, address) = (
         cluster(1).await,

@@ -43,8 +43,9 @@ async fn the_page_answers_an_operators_questions() {
         std::env::var("TINYKV_TEST_NODE_MODULES"),
         std::env::var("TINYKV_TEST_CHROMIUM"),
     ) else {
-        return println!(
-            "SKIPPED: the dashboard needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES"
+        return tinykv_cluster::skip(
+            "the dashboard in a browser",
+            "it needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES",
         );
     };
     let prefixes = ["carts", "orders", "sessions", "users"].iter().cycle();

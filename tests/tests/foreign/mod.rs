@@ -1,7 +1,4 @@
 //! Clients that people already have, unchanged, against clusters of real processes.
-//!
-//! What a machine lacks (redis-cli, a Python with the client) is skipped with a line that begins
-//! with SKIPPED.
 
 mod juicefs;
 mod oracle;
@@ -24,7 +21,7 @@ mod tikv_transactions;
 use std::time::Duration;
 
 use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_cluster::{Cluster, scenario, skip};
 
 use crate::{binary, within_limit};
 
@@ -49,12 +46,6 @@ fn cluster() -> Cluster {
         done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
         Ok(cluster)
     })
-}
-
-/// Says loudly that something was not tested.
-fn skip(what: &str, why: &str) {
-    println!("SKIPPED: {what}: {why}");
-    eprintln!("SKIPPED: {what}: {why}");
 }
 
 /// The key with a number: numbers from 0 to 199 lie in nine regions.

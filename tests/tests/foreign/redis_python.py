@@ -61,12 +61,9 @@ def locks(client, other):
 
 
 def cache_of_django(address):
-    try:
-        from django.conf import settings
-        from django.core.cache import caches
-    except ImportError:
-        print("SKIPPED: Django's cache: not installed")
-        return
+    from django.conf import settings
+    from django.core.cache import caches
+
     backend = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{address}"}
     settings.configure(CACHES={"default": backend})
     cache = caches["default"]

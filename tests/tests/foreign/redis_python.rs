@@ -7,11 +7,13 @@ use super::{PYTHON, cluster, skip};
 #[test]
 fn its_transactions_and_locks_work() {
     let python = std::env::var(PYTHON).unwrap_or_else(|_| "python3".to_owned());
-    let probe = Command::new(&python).args(["-c", "import redis"]).output();
+    let probe = Command::new(&python)
+        .args(["-c", "import redis, django"])
+        .output();
     if !probe.is_ok_and(|output| output.status.success()) {
         let how = format!(
-            "{python} has no redis; python3 -m venv DIR && DIR/bin/pip install redis==8.2.1, and \
-             {PYTHON}=DIR/bin/python"
+            "{python} lacks redis or django; python3 -m venv DIR && DIR/bin/pip install \
+             redis==8.2.1 django==5.2, and {PYTHON}=DIR/bin/python"
         );
         return skip("redis for Python", &how);
     }

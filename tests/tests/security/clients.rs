@@ -1,5 +1,6 @@
 //! Clients that people already have, with TLS and an identity.
 
+use tinykv_cluster::skip;
 use tokio::process::Command;
 
 use super::{PASSWORD, Secured, repository};
@@ -22,11 +23,14 @@ async fn other_clients_reach_their_own_keys_only() {
     ]);
     match redis_cli.output().await {
         Ok(output) => assert_eq!(output.stdout, b"one\n", "{output:?}"),
-        Err(error) => println!("SKIPPED: redis-cli: {error}"),
+        Err(error) => skip("redis-cli with TLS", &error.to_string()),
     }
 
     let Some(python) = std::env::var_os("TINYKV_TEST_PYTHON") else {
-        return println!("SKIPPED: tikv_python and redis-py: TINYKV_TEST_PYTHON is not set");
+        return skip(
+            "tikv_python and redis-py with TLS",
+            "TINYKV_TEST_PYTHON is not set",
+        );
     };
     let token = secured.done("user password other --token").await;
     let mut script = Command::new(python);

@@ -24,7 +24,7 @@ fn ten_commands_lead_to_two_applications_that_cannot_see_each_other() {
         .output()
         .is_ok_and(|it| it.status.success())
     {
-        return println!("SKIPPED: the security guide needs root, unshare and ip");
+        return tinykv_cluster::skip("the security guide", "it needs root, unshare and ip");
     }
     let dir = tempfile::tempdir().expect("a directory");
     let mut script = isolated();

@@ -13,7 +13,7 @@ impl Transfers {
     /// `None`, loudly, without a Python that has the client.
     pub(super) fn start(stores: &[String]) -> Result<Option<Transfers>, String> {
         let Ok(python) = std::env::var("TINYKV_TEST_PYTHON") else {
-            eprintln!("SKIPPED: transfers by redis-py: TINYKV_TEST_PYTHON names no Python");
+            crate::skip("transfers by redis-py", "TINYKV_TEST_PYTHON is not set");
             return Ok(None);
         };
         let child = Command::new(&python)

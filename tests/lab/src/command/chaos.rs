@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
 use tinykv_cluster::chaos::{self, End, Nemesis, Options, Report};
+use tinykv_cluster::skip;
 
 use crate::{ledger, program};
 
@@ -87,12 +88,12 @@ fn run(args: &Args) -> Result<ExitCode, String> {
             Ok(ExitCode::FAILURE)
         }
         End::Skipped(reason) => {
-            println!("SKIPPED: {reason}");
+            skip("chaos", &reason);
             Ok(ExitCode::SUCCESS)
         }
         End::Done(reports, skipped) => {
             for (nemesis, reason) in &skipped {
-                println!("SKIPPED: {}: {reason}", nemesis.name());
+                skip(&nemesis.name(), reason);
                 let skipped = Skipped {
                     nemesis: nemesis.name(),
                     skipped: reason.clone(),

@@ -61,7 +61,7 @@ async fn run(args: &Args) -> Result<(), String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         match Mounted::new(*kind, dir.path(), args.size) {
             Ok(disk) => fill_and_empty(args, *kind, &binary, &disk).await?,
-            Err(reason) => println!("{kind:?}: SKIPPED: {reason}"),
+            Err(reason) => tinykv_cluster::skip(&format!("{kind:?}"), &reason),
         }
     }
     Ok(())

@@ -46,7 +46,7 @@ fn guard(args: &Args) -> Result<(), String> {
         match count(&program, work) {
             Ok(instructions) => counted.insert(work.name.to_owned(), instructions),
             Err(Uncounted::NoValgrind) => {
-                println!("SKIPPED: valgrind cannot be run, so no instructions are counted");
+                tinykv_cluster::skip("instruction counts", "valgrind cannot be run");
                 return Ok(());
             }
             Err(Uncounted::Failed(told)) => return Err(format!("{}: {told}", work.name)),
