@@ -10,13 +10,13 @@
 //! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: name and type of
 //!   every metric.
 //!
-//! The test `backup` restores the samples in `tests/compat/backups`.
+//! The module `backup` restores the samples in `tests/compat/backups`, and `lab kill9 upgrade` runs
+//! released programs beside this one.
 
 mod archive;
 mod cluster;
 mod flags;
 mod standalone;
-mod upgrade;
 
 use std::path::{Path, PathBuf};
 

@@ -32,7 +32,7 @@ pub use power::{PowerReport, power};
 pub use rolling::{RollingReport, rolling};
 pub use slow_readers::{SlowReadersReport, slow_readers};
 pub use transactions::{TransactionsReport, transactions};
-pub use upgrade::{Course, UpgradeReport, upgrade};
+pub use upgrade::{UpgradeReport, upgrade};
 
 use std::path::Path;
 use std::time::Duration;

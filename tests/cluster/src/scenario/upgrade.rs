@@ -42,18 +42,10 @@ pub struct UpgradeReport {
     pub load: Exact,
 }
 
-/// Which way the processes of a cluster are replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Course {
-    /// From the old release to the new one.
-    Up,
-    /// To the new release, back to the old one, and up again.
-    UpBackUp,
-}
-
-/// Founds a cluster of `members` placement members and three stores with the `old` program and
-/// replaces each process by the `new` one. Then it raises the cluster version, after which the `old` one
-/// must be refused. Both programs play every role.
+/// Founds a cluster of `members` placement members and three stores with the `old` program, and
+/// replaces each process by the `new` one, by the `old` one, and by the `new` one again. If the `new`
+/// program has a higher cluster version, it raises the version, after which the `old` program must be
+/// refused. Both programs play every role.
 ///
 /// # Errors
 /// A call failed, a read was stale, the cluster did not become whole, or the `old` program was let in at
@@ -62,22 +54,17 @@ pub async fn upgrade(
     old: &Path,
     new: &Path,
     members: usize,
-    course: Course,
     workers: usize,
 ) -> Result<UpgradeReport, String> {
     let planned = Cluster::new(old, members, 3).map_err(|error| error.to_string())?;
     let mut cluster = start(planned).await?;
-    let programs: &[&Path] = match course {
-        Course::Up => &[new],
-        Course::UpBackUp => &[new, old, new],
-    };
-    let done = run(&mut cluster, programs, old, workers).await;
+    let done = run(&mut cluster, new, old, workers).await;
     done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))
 }
 
 async fn run(
     cluster: &mut Cluster,
-    programs: &[&Path],
+    new: &Path,
     old: &Path,
     workers: usize,
 ) -> Result<UpgradeReport, String> {
@@ -86,7 +73,7 @@ async fn run(
     let reading = client(&placements, CALL_LIMIT).await?;
     let load = ExactLoad::start(&writing, &reading, workers).await?;
     let mut report = UpgradeReport::default();
-    for program in programs {
+    for program in [new, old, new] {
         for node in cluster.nodes() {
             let begin = Instant::now();
             let asks_once = cluster.program(node) == old && matches!(node, Node::Store(_));
@@ -100,15 +87,20 @@ async fn run(
             report.slowest_ms = report.slowest_ms.max(took);
         }
     }
-    raise(cluster).await?;
-    for node in [Node::Placement(0), Node::Store(0)] {
-        refuse(cluster, node, old)
-            .await
-            .map_err(|problem| format!("{node:?} to {}: {problem}", old.display()))?;
-        report.refused += 1;
+    if wait(cluster).await?.cluster_version < CLUSTER_VERSION_MAX {
+        raise(cluster).await?;
+        for node in [Node::Placement(0), Node::Store(0)] {
+            refuse(cluster, node, old)
+                .await
+                .map_err(|problem| format!("{node:?} to {}: {problem}", old.display()))?;
+            report.refused += 1;
+        }
     }
     report.load = load.stop().await?;
-    Ok(report)
+    match report.load.writes {
+        0 => Err("nothing was written during the upgrade".to_owned()),
+        _ => Ok(report),
+    }
 }
 
 /// Raises the cluster version, as an operator does who will not go back. It is refused until placement has

@@ -115,8 +115,7 @@ async fn run(args: Args) -> Result<(), String> {
             program::tell("kill9_moves", &report, ledger)
         }
         Scenario::Upgrade { old, members } => {
-            let course = scenario::Course::UpBackUp;
-            let report = scenario::upgrade(&old, &binary, members, course, args.writers).await?;
+            let report = scenario::upgrade(&old, &binary, members, args.writers).await?;
             program::tell("upgrade", &report, ledger)
         }
         Scenario::Placement { seconds, every } => {
