@@ -1,13 +1,12 @@
 //! Processes with too little of what a machine gives them: descriptors, a log, a terminal.
 
-use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use tinykv_cluster::health::wait_until_whole;
 use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
 
-use crate::{TIME_LIMIT, binary, within_limit};
+use crate::{TIME_LIMIT, binary, playground_offset, within_limit};
 
 /// The longest time that clients stay.
 const HOLD: Duration = Duration::from_secs(10);
@@ -76,12 +75,7 @@ impl Drop for Playground {
 
 #[test]
 fn a_playground_goes_on_without_its_terminal() {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let ports = |offset: u16| [2379, 20160, 6380].map(|port| port + offset);
-    let begin = 1_000 + (std::process::id() % 5_000) as u16;
-    let mut offsets = (begin..9_000).step_by(10);
-    let offset = offsets.find(|offset| ports(*offset).into_iter().all(is_free));
-    let offset = offset.expect("three free ports");
+    let offset = playground_offset();
     let mut command = Command::new(binary());
     command.args(["playground", "--stores", "1", "--port-offset"]);
     command
@@ -91,7 +85,7 @@ fn a_playground_goes_on_without_its_terminal() {
         .stderr(Stdio::piped());
     let mut playground = Playground(command.spawn().expect("starts"));
     drop((playground.0.stdout.take(), playground.0.stderr.take()));
-    let placement = [format!("127.0.0.1:{}", ports(offset)[0])];
+    let placement = [format!("127.0.0.1:{}", 2379 + offset)];
     within_limit(wait_until_whole(&placement, 1, TIME_LIMIT));
     assert_eq!(playground.stop(), Some(0), "it stops in order");
 }

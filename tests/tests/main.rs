@@ -15,8 +15,11 @@ mod security;
 mod transactions;
 mod unreachable;
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
+
+use tinykv_cluster::free_ports;
 
 /// A test that has not ended by then has failed.
 const TIME_LIMIT: Duration = Duration::from_secs(180);
@@ -38,4 +41,12 @@ fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
         Ok(Err(problem)) => panic!("{problem}"),
         Err(_) => panic!("not done within {TIME_LIMIT:?}"),
     }
+}
+
+/// Returns a `--port-offset` for a playground of one store.
+fn playground_offset() -> u16 {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    std::iter::repeat_with(|| free_ports(1).expect("a port")[0] - 20_160)
+        .find(|offset| is_free(2_379 + offset) && is_free(6_380 + offset))
+        .expect("the iterator is endless")
 }

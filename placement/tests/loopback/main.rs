@@ -18,3 +18,7 @@ mod scatters;
 mod splits;
 mod timestamps;
 mod versions;
+
+// The crate that this file belongs to depends on this one.
+#[path = "../../../tests/cluster/src/ports.rs"]
+pub mod ports;

@@ -9,11 +9,9 @@ use super::timestamps::draw;
 /// Addresses nobody listens on. Somebody may take one before a member does; then the test fails
 /// at once with a sentence that says so.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
-    let bound: Vec<std::net::TcpListener> = (0..count)
-        .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
-        .collect();
-    let address = |bound: &std::net::TcpListener| bound.local_addr().expect("bound").to_string();
-    bound.iter().map(address).collect()
+    let ports = crate::ports::free_ports(count).expect("free ports");
+    let address = |port| format!("127.0.0.1:{port}");
+    ports.into_iter().map(address).collect()
 }
 
 #[tokio::test]

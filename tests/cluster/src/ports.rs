@@ -1,45 +1,73 @@
-//! Ports that nobody else uses.
+//! Ports for processes that are started, killed and started again.
+//!
+//! Such a port is unbound at times, so binding cannot reserve it. Instead, ports come from below the
+//! kernel's range for outgoing connections, and each test process claims them in blocks.
 
 use std::io;
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::{Mutex, PoisonError};
 
-/// Below the range of ports for outgoing connections (32768 and up by default on Linux), above
-/// the defaults of this project and of others.
-const FIRST: u32 = 21_000;
-const LAST: u32 = 32_000;
+/// Below the ports for outgoing connections (32768 and up by default on Linux), and above the
+/// defaults of this project and of others.
+const PORTS: Range<u16> = 21_000..32_000;
 
-/// How many ports this process has tried.
-static TRIED: AtomicU32 = AtomicU32::new(0);
+/// Ports in a block.
+const BLOCK: u16 = 100;
 
-/// Ports that were free a moment ago and that no other call of this process returns.
+/// The blocks of this process.
+struct Claimed {
+    /// An abstract socket named after each block. The kernel releases it when the process ends.
+    claims: Vec<UnixListener>,
+    /// The ports of the latest block that have not been returned.
+    unused: Range<u16>,
+}
+
+static CLAIMED: Mutex<Claimed> = Mutex::new(Claimed {
+    claims: Vec::new(),
+    unused: 0..0,
+});
+
+/// Returns ports that are free now and that no other call returns while this process runs, in this
+/// process or in another one.
 ///
 /// # Errors
 /// Every port of the range is taken.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let span = LAST - FIRST;
-    // Processes that run at the same time begin at different places.
-    let begin = std::process::id().wrapping_mul(97) % span;
+    let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
     let mut ports = Vec::with_capacity(count);
     while ports.len() < count {
-        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        if tried >= span {
-            return Err(io::Error::new(
-                io::ErrorKind::AddrInUse,
-                "no free port is left",
-            ));
-        }
-        let port = (FIRST + (begin + tried) % span) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            ports.push(port);
+        match claimed.unused.next() {
+            Some(port) if TcpListener::bind(("127.0.0.1", port)).is_ok() => ports.push(port),
+            Some(_taken) => {}
+            None => {
+                let (claim, block) = claim_block()?;
+                claimed.claims.push(claim);
+                claimed.unused = block;
+            }
         }
     }
     Ok(ports)
 }
 
+fn claim_block() -> io::Result<(UnixListener, Range<u16>)> {
+    for first in PORTS.step_by(BLOCK.into()) {
+        let name = SocketAddr::from_abstract_name(format!("tinykv-test-ports-{first}"))?;
+        match UnixListener::bind_addr(&name) {
+            Ok(claim) => return Ok((claim, first..first + BLOCK)),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let problem = "no free port is left";
+    Err(io::Error::new(io::ErrorKind::AddrInUse, problem))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::free_ports;
+    use super::{claim_block, free_ports};
     use std::collections::BTreeSet;
 
     #[test]
@@ -53,5 +81,12 @@ mod tests {
             assert!(seen.insert(port));
             std::net::TcpListener::bind(("127.0.0.1", port)).expect("free");
         }
+    }
+
+    #[test]
+    fn a_block_is_claimed_once() {
+        let (_claim, block) = claim_block().expect("a block");
+        let (_other_claim, other) = claim_block().expect("another block");
+        assert_ne!(block, other);
     }
 }

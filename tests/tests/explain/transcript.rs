@@ -13,7 +13,7 @@ use std::fmt::Write;
 use std::process::Stdio;
 
 use serde_json::Value;
-use tinykv_cluster::{Cluster, Node, free_ports};
+use tinykv_cluster::{Cluster, Node};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{ctl, planned, until};
@@ -42,9 +42,9 @@ async fn each_command_prints_what_the_transcript_says() {
         String::new(),
     );
     let is_update = std::env::var_os("UPDATE_TRANSCRIPT").is_some();
-    let mut names = vec![("@offset", free_offset().to_string())];
+    let mut names = vec![("@offset", crate::playground_offset().to_string())];
     // Members that never start.
-    let ports = free_ports(2).expect("ports");
+    let ports = tinykv_cluster::free_ports(2).expect("ports");
     names.extend([
         ("@second", ports[0].to_string()),
         ("@third", ports[1].to_string()),
@@ -226,14 +226,4 @@ fn general(text: &str) -> String {
         .collect();
     words.dedup();
     words.join(" ")
-}
-
-/// For a playground of one store.
-fn free_offset() -> u16 {
-    let offsets = std::iter::repeat_with(|| free_ports(1).expect("a port")[0] - 20_160);
-    let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-    offsets
-        .into_iter()
-        .find(|offset| is_free(2_379 + offset) && is_free(6_380 + offset))
-        .expect("they do not end")
 }
