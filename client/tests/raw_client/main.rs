@@ -29,7 +29,9 @@ use tinykv_client::walk::Direction;
 use tinykv_client::{Doubt, Error, Options, RawClient, Reason, RouteFallback, Scan, Swap};
 use tokio::time::{Instant, timeout};
 
-const LONG: Duration = Duration::from_secs(8);
+/// A deadline that no call is expected to reach.
+const LONG: Duration = Duration::from_secs(60);
+/// A deadline that the call is expected to reach.
 const SHORT: Duration = Duration::from_secs(1);
 
 fn bytes(text: &str) -> Bytes {
@@ -402,8 +404,10 @@ async fn a_busy_store_is_asked_again_later() {
 #[tokio::test]
 async fn a_store_that_stays_busy_is_told_as_such() {
     let fake = Fake::start().await;
-    let client = fake.warm_client(SHORT).await;
-    fake.world().inject(1, vec![Fault::Busy(100); 100]);
+    let client = fake.warm_client(LONG).await;
+    // The last wait ends after the deadline.
+    let waits_ms = [100, 100, 2 * LONG.as_millis() as u64];
+    fake.world().inject(1, waits_ms.map(Fault::Busy));
     let error = client.put("k", "1").await.expect_err("busy to the end");
     let Error::DefinitelyNot {
         reason: Reason::Busy { .. },
@@ -510,13 +514,8 @@ async fn k2_a_write_into_silence_ends_at_its_deadline() {
     let fake = Fake::start().await;
     let client = fake.warm_client(SHORT).await;
     fake.stores[&1].silence();
-    let began = Instant::now();
-    let error = client.put("k", "1").await.expect_err("nobody answers");
-    assert!(
-        began.elapsed() < SHORT + LONG,
-        "not at the deadline, but after {:?}",
-        began.elapsed()
-    );
+    let put = timeout(LONG, client.put("k", "1")).await;
+    let error = put.expect("it ends").expect_err("nobody answers");
     let Error::Undetermined {
         doubt: Doubt::Deadline { .. },
         ..
@@ -533,16 +532,11 @@ async fn k3_a_read_goes_round_a_silent_leader() {
     fake.world().data.insert(bytes("k"), bytes("1"));
     fake.stores[&1].silence();
     fake.world().lead_from(2);
-    let client = client.with_options(Options { deadline: 3 * LONG });
-    let began = Instant::now();
-    assert_eq!(
-        client.get("k").await.expect("store 2 leads"),
-        Some(bytes("1"))
-    );
-    assert!(
-        began.elapsed() < LONG,
-        "it does not sit out its deadline at the silent store"
-    );
+    let deadline = 100 * LONG;
+    let client = client.with_options(Options { deadline });
+    let got = timeout(LONG, client.get("k")).await;
+    let got = got.expect("it does not wait for its deadline at the silent store");
+    assert_eq!(got.expect("store 2 leads"), Some(bytes("1")));
 }
 
 /// Kills store 1, so that nobody leads, and waits until the client has noticed: until then a write

@@ -7,7 +7,7 @@ use tinykv_client::retry::{BACKOFF_FIRST, BACKOFF_MAX};
 use tinykv_client::{Doubt, Error, Options};
 use tinykv_keys::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use super::{Fake, Fault, LONG, SHORT, bytes, first_steps, outcomes};
+use super::{Fake, Fault, LONG, bytes, first_steps, outcomes};
 
 const PAGE: &str = include_str!("../../../docs/client.md");
 
@@ -57,7 +57,7 @@ async fn its_programs_work() {
     assert_eq!(fake.world().data.len(), 3);
 
     // The answer to the first write of an order is lost, and the second write settles it.
-    let client = fake.warm_client(SHORT).await;
+    let client = fake.warm_client(LONG).await;
     fake.world().inject(1, [Fault::Undetermined]);
     let stored = outcomes::store_order(&client, 7, "two apples").await;
     stored.expect("the second time");

@@ -6,6 +6,7 @@
 //! [`Site`] puts a process elsewhere: into another network namespace, onto another disk, under
 //! another clock.
 
+pub mod abandon;
 pub mod chaos;
 mod console;
 pub mod draw;

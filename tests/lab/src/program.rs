@@ -61,3 +61,15 @@ pub(crate) fn tell<T: Serialize>(
         None => Ok(()),
     }
 }
+
+/// Checks a bound on a latency or a rate. Such bounds are checked here and not in tests, because they
+/// hold only on a machine without other load.
+///
+/// # Errors
+/// The bound does not hold.
+pub(crate) fn require(holds: bool, bound: &str) -> Result<(), String> {
+    match holds {
+        true => Ok(()),
+        false => Err(format!("this bound was missed: {bound}")),
+    }
+}

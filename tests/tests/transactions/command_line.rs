@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 use tinykv_client::{Timestamp, TransactionError};
-use tinykv_cluster::Cluster;
+use tinykv_cluster::{Cluster, abandon};
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::pdpb::{GetMembersRequest, RequestHeader, UpdateGcSafePointRequest};
 
@@ -24,8 +24,8 @@ fn transactions_by_hand() {
         assert_eq!(inside, "", "the keys of a keyspace are others");
 
         let start = client.now().await?;
-        for key in [crash::PRIMARY, crash::SECONDARY] {
-            crash::lock(cluster, start, key).await;
+        for key in [abandon::PRIMARY, abandon::SECONDARY] {
+            abandon::lock(cluster, start, key, crash::LIFE).await;
         }
         let locks = run(&["locks", "-o", "table"]);
         assert_eq!(locks.lines().count(), 3, "{locks}");

@@ -4,13 +4,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tinykv_client::{Bytes, LeaderCalls, Options, RawClient, WriteBatch};
-use tinykv_proto::store::RawLockingRequest;
-use tinykv_store::command::Operation;
-use tinykv_store::command::locking::{
-    Answer, Claim, Decision, Intent, Locking, Preparation, Status,
-};
-use tinykv_store::value::StoredValue;
-use tokio::time::Instant;
+use tinykv_cluster::abandon::decide_raw;
+use tinykv_store::command::locking::{Answer, Decision, Status};
 
 use super::{PATIENCE, key, with_cluster};
 
@@ -57,52 +52,13 @@ fn batches_are_whole_and_dead_coordinators_leave_nothing() {
         );
         for (first, decision) in [(1, Decision::Ask), (2, Decision::Commit)] {
             let keys = [key(first), key(first + 100)].map(Bytes::from);
-            let status = die_after(&leaders, &keys, decision).await;
-            let died = Instant::now();
+            let status = decide_raw(&leaders, &keys, decision).await;
             for key in keys.into_iter().rev() {
                 let wanted =
                     (status == Answer::Status(Status::Committed)).then(|| Bytes::from("new"));
                 assert_eq!(client.get(key).await?, wanted);
             }
-            println!("{status:?}: readers waited {:?}", died.elapsed());
         }
         Ok(())
     });
-}
-
-/// Coordinates a write of two regions up to its decision.
-async fn die_after(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Decision) -> Answer {
-    let call = async |command: Locking| {
-        let key = command.keys()[0].clone();
-        let request = RawLockingRequest {
-            context: None,
-            command: Operation::Locking(command).encode(),
-        };
-        let response = leaders.call_raw(key, request, PATIENCE).await;
-        Answer::decode(&response.expect("a leader answers").answer).expect("an answer")
-    };
-    let claims = keys.clone().map(|key| Claim {
-        key,
-        needs_payload: false,
-    });
-    let mut known = None;
-    for (at, key) in keys.iter().cloned().enumerate() {
-        let claims = claims[at..].to_vec();
-        let lock = match known {
-            None => Locking::Begin { nonce: 1, claims },
-            Some(owner) => Locking::Lock { owner, claims },
-        };
-        let Answer::Locked { owner, found, .. } = call(lock).await else {
-            panic!("{key:?} is not locked")
-        };
-        let (serial, intent) = (found[0].0, Intent::Put(StoredValue::encode_plain(b"new")));
-        call(Locking::Prepare(vec![Preparation {
-            key,
-            serial,
-            intent,
-        }]))
-        .await;
-        known = Some(owner);
-    }
-    call(Locking::Decide(known.expect("it has begun"), decision)).await
 }

@@ -301,7 +301,7 @@ impl Fake {
 
     /// A client that knows the way to the first key and is connected there.
     pub(crate) async fn warm_client(&self, deadline: Duration) -> RawClient {
-        let client = self.client(Duration::from_secs(5));
+        let client = self.client(Duration::from_secs(60));
         client.get("warm").await.expect("the cluster is well");
         self.world().seen.clear();
         client.with_options(Options { deadline })

@@ -12,12 +12,11 @@ use tinykv_checker::{self as checker, Operation, Outcome};
 use super::nemesis::{Fired, Nemesis};
 use super::topology::Changes;
 
-/// How many operations a second must have succeeded, failed ones and faults and all.
-const SUCCEEDED_PER_SECOND_MIN: u64 = 20;
-
 /// Everything that became known.
 pub(super) struct Evidence {
     pub(super) nemesis: Nemesis,
+    /// A run in which fewer operations succeeded proves too little.
+    pub(super) succeeded_min: u64,
     pub(super) struck: Duration,
     pub(super) recovery: Duration,
     pub(super) changes: Changes,
@@ -93,7 +92,7 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
         drawn: evidence.drawn,
         verdict: "linearizable",
     };
-    let needed = report.seconds * SUCCEEDED_PER_SECOND_MIN;
+    let needed = evidence.succeeded_min;
     if report.succeeded < needed {
         return Err(format!(
             "only {} operations succeeded, {needed} are needed to show anything\n{report}",

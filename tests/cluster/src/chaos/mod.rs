@@ -62,6 +62,10 @@ const FIRE_LIMIT: Duration = Duration::from_secs(60);
 /// A timestamp so far ahead of the wall clock shows that a clock had jumped.
 const AHEAD_MS_MIN: u64 = 30_000;
 
+/// Operations that must succeed for each second that a nemesis is planned to strike. On a slow
+/// machine it strikes for longer, until they have.
+pub const SUCCEEDED_PER_SECOND_MIN: u64 = 20;
+
 /// What to do.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -224,7 +228,8 @@ impl Run<'_> {
         let transfers = Transfers::start(self.fleet.cluster.resp())?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
-        self.strike_for(time, &drawing).await?;
+        let succeeded_min = time.as_secs() * SUCCEEDED_PER_SECOND_MIN;
+        self.strike_for(time, succeeded_min, &drawing).await?;
         let struck = begin.elapsed();
 
         let recovery = self.recover(&placements).await?;
@@ -243,6 +248,7 @@ impl Run<'_> {
         self.note_derived(drawn.ahead_ms_max);
         judge::judge(judge::Evidence {
             nemesis: self.nemesis,
+            succeeded_min,
             struck,
             recovery,
             transactions,
@@ -256,11 +262,18 @@ impl Run<'_> {
         })
     }
 
-    /// Strikes for so long, and on until all has fired that must, within limits.
-    async fn strike_for(&mut self, time: Duration, drawing: &Drawing) -> Result<(), String> {
+    /// Strikes for `time`, and then, within limits, until every required fault has fired and enough
+    /// operations have succeeded.
+    async fn strike_for(
+        &mut self,
+        time: Duration,
+        succeeded_min: u64,
+        drawing: &Drawing,
+    ) -> Result<(), String> {
         let end = Instant::now() + time;
         let late = end + time + FIRE_LIMIT;
-        while Instant::now() < end || (Instant::now() < late && !self.has_fired()) {
+        let is_done = |run: &Self| run.has_fired() && run.history.succeeded() >= succeeded_min;
+        while Instant::now() < end || (Instant::now() < late && !is_done(self)) {
             // Between two strikes there is weather to work in: a schedule, no wait for a condition.
             let pause = Duration::from_millis(self.random.between(300, 2_500));
             sleep(pause.min(self.options.patience)).await;

@@ -21,7 +21,7 @@ use super::{wait, whole_cluster};
 /// How many writes the load has made before the kill, so that it hits a busy store.
 const WARM_UP: u64 = 200;
 /// A region that does not write within this time counts as this long.
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// How long regions took to write again, in milliseconds, sorted.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -77,7 +77,7 @@ impl fmt::Display for Distribution {
 /// Kills the busiest leader store `rounds` times under load and measures every region.
 ///
 /// # Errors
-/// The cluster does not become whole again, or a region has no key to write.
+/// The cluster does not become whole again, or a region has no key to write or takes no write.
 pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Distribution, String> {
     let mut cluster = whole_cluster(binary).await?;
     let client = client(&cluster.placements(), LIMIT).await?;
@@ -114,7 +114,7 @@ pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Dist
             ));
         }
         while let Some(measured) = writes.join_next().await {
-            let (time, lost) = measured.map_err(|error| error.to_string())?;
+            let (time, lost) = measured.map_err(|error| error.to_string())??;
             let times = if lost {
                 &mut result.lost_leader
             } else {
@@ -145,19 +145,18 @@ async fn time_until_written(
     key: Bytes,
     kill: Instant,
     lost: bool,
-) -> (Duration, bool) {
+) -> Result<(Duration, bool), String> {
     let mut number = 0u64;
-    while kill.elapsed() < LIMIT {
+    loop {
         number += 1;
-        if client
-            .put(key.clone(), format!("after-{number}"))
-            .await
-            .is_ok()
-        {
-            break;
+        match client.put(key.clone(), format!("after-{number}")).await {
+            Ok(()) => return Ok((kill.elapsed(), lost)),
+            Err(error) if kill.elapsed() > LIMIT => {
+                return Err(format!("{key:?} took no write within {LIMIT:?}: {error}"));
+            }
+            Err(_) => {}
         }
     }
-    (kill.elapsed(), lost)
 }
 
 /// The store that leads most: its id and address.

@@ -97,7 +97,7 @@ fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
         let mut client = Connection::open(address)?;
         let key = format!("small {number}");
         let mut calls = 0_u64;
-        while Instant::now() < end {
+        while calls == 0 || Instant::now() < end {
             let value = calls.to_string();
             let begin = Instant::now();
             let stored = client.call(&["SET", &key, &value])?;

@@ -80,7 +80,10 @@ fn run(args: &Args) -> Result<ExitCode, String> {
     };
     let survived = |report: &Report| {
         println!("{report}");
-        record(args, report)
+        record(args, report)?;
+        let rate = chaos::SUCCEEDED_PER_SECOND_MIN;
+        let holds = report.succeeded >= report.seconds * rate;
+        program::require(holds, &format!("{rate} operations succeed each second"))
     };
     match chaos::run(&binary, &options, survived)? {
         End::Interrupted => {

@@ -98,7 +98,12 @@ async fn run(args: Args) -> Result<(), String> {
         Scenario::Failover { rounds } => {
             let times = scenario::failover(&binary, rounds, args.writers).await?;
             print!("{times}");
-            program::tell("kill9_failover", &times, ledger)
+            program::tell("kill9_failover", &times, ledger)?;
+            let holds = times.percentile(99) <= 1_500 && times.percentile(100) <= 2_000;
+            program::require(
+                holds,
+                "writes resume within 1.5 s (p99) and 2 s at worst (A1)",
+            )
         }
         Scenario::Power { rounds } => {
             let report = scenario::power(&binary, rounds, args.writers).await?;

@@ -14,6 +14,7 @@ mod descriptors;
 mod diskfull;
 mod instructions;
 mod kill9;
+mod locks;
 mod redis;
 mod regions;
 mod scaling;
@@ -39,6 +40,7 @@ pub(crate) enum Command {
     Chaos(chaos::Args),
     Check(check::Args),
     Kill9(kill9::Args),
+    Locks(locks::Args),
     Containers(containers::Args),
     Descriptors(descriptors::Args),
     Diskfull(diskfull::Args),
@@ -64,6 +66,7 @@ impl Command {
             Command::Chaos(args) => chaos::main(args),
             Command::Check(args) => check::main(args),
             Command::Kill9(args) => kill9::main(args),
+            Command::Locks(args) => locks::main(args),
             Command::Containers(args) => containers::main(args),
             Command::Descriptors(args) => descriptors::main(args),
             Command::Diskfull(args) => diskfull::main(args),

@@ -66,7 +66,12 @@ async fn run(args: Args) -> Result<(), String> {
         } => {
             let stretch = Duration::from_secs(seconds);
             let report = scenario::slow_readers(&binary, clients, rounds, stretch).await?;
-            program::tell("redis_slow_readers", &report, ledger)
+            program::tell("redis_slow_readers", &report, ledger)?;
+            let holds = report.p99_us_beside < 10 * report.p99_us_without + 100_000;
+            program::require(
+                holds,
+                "slow readers raise the p99 of others at most to ten times plus 100 ms",
+            )
         }
         Scenario::Transactions { seconds } => {
             let lasts = Duration::from_secs(seconds);
