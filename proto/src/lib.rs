@@ -22,6 +22,8 @@
 //! from: copy what outlives the request. These types stop at the edge modules of a crate; no core
 //! knows them.
 
+mod unary;
+
 #[expect(
     clippy::allow_attributes,
     clippy::too_many_lines,

@@ -58,8 +58,8 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     let mut written = Vec::new();
     for file in fs::read_dir(folder.path())? {
         let name = file?.file_name();
-        let code = fs::read(folder.path().join(&name))?;
-        if fs::read(kept.join(&name)).ok().as_ref() != Some(&code) {
+        let code = share_unary_code(&fs::read_to_string(folder.path().join(&name))?);
+        if fs::read_to_string(kept.join(&name)).ok().as_ref() != Some(&code) {
             fs::write(kept.join(&name), code)?;
             written.push(name);
         }
@@ -69,4 +69,33 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
         "the .proto files had changed; commit what was written into src/generated: {written:?}"
     );
     Ok(())
+}
+
+/// Rewrites the unary methods of clients and servers to use `src/unary.rs`.
+fn share_unary_code(generated: &str) -> String {
+    const CODEC: &str = "tonic_prost::ProstCodec::default()";
+    const CALLS: [(&str, &str); 2] = [
+        (
+            "self.inner.unary(req, path, codec)",
+            "crate::unary::call(&mut self.inner, req, path, codec)",
+        ),
+        (
+            "grpc.unary(method, req)",
+            "crate::unary::serve(&mut grpc, method, req)",
+        ),
+    ];
+    // Each method makes its codec and then its call.
+    let mut methods = generated.split(CODEC);
+    let mut code = methods.next().unwrap_or_default().to_owned();
+    for method in methods {
+        match CALLS.iter().find(|(call, _)| method.contains(call)) {
+            Some((call, shared)) => {
+                code.push_str("crate::unary::Codec");
+                code.push_str(&method.replace(call, shared));
+            }
+            None => code.extend([CODEC, method]),
+        }
+    }
+    assert!(!code.contains(".unary("), "tonic generates other code now");
+    code.replace("B: Body + ", "B: Body<Data = Bytes> + ")
 }

@@ -1309,11 +1309,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetMembers");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetMembers"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// What this service is.
         pub async fn get_cluster_info(
@@ -1331,11 +1331,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetClusterInfo");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetClusterInfo"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Timestamps: one response per request, in order.
         pub async fn tso(
@@ -1375,11 +1375,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetRegion");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetRegion"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The region before the one that contains a key.
         pub async fn get_prev_region(
@@ -1397,11 +1397,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetPrevRegion");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetPrevRegion"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The region of an id.
         pub async fn get_region_by_id(
@@ -1419,11 +1419,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetRegionByID");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetRegionByID"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The regions of a range, in key order.
         pub async fn scan_regions(
@@ -1441,11 +1441,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/ScanRegions");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "ScanRegions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The regions of several ranges, in key order.
         pub async fn batch_scan_regions(
@@ -1463,11 +1463,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/BatchScanRegions");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "BatchScanRegions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Looks up many regions at once: one answer to each request, in order.
         pub async fn query_region(
@@ -1509,11 +1509,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetStore");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetStore"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Every store.
         pub async fn get_all_stores(
@@ -1531,11 +1531,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetAllStores");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetAllStores"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Founds the cluster with its first store and regions; the first caller wins.
         pub async fn bootstrap(
@@ -1553,11 +1553,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/Bootstrap");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "Bootstrap"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Whether the cluster was founded.
         pub async fn is_bootstrapped(
@@ -1575,11 +1575,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/IsBootstrapped");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "IsBootstrapped"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Hands out ids that were never used.
         pub async fn alloc_id(
@@ -1597,11 +1597,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/AllocID");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "AllocID"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// A store reports for duty; called at every start of a store.
         pub async fn put_store(
@@ -1619,11 +1619,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/PutStore");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "PutStore"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// A store tells that it lives and how full it is.
         pub async fn store_heartbeat(
@@ -1641,11 +1641,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/StoreHeartbeat");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "StoreHeartbeat"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Leaders tell about their regions; orders come back.
         pub async fn region_heartbeat(
@@ -1687,11 +1687,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/AskBatchSplit");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "AskBatchSplit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// A split was applied.
         pub async fn report_batch_split(
@@ -1709,11 +1709,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/ReportBatchSplit");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "ReportBatchSplit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// How far back transactional keys can be read.
         pub async fn get_gc_safe_point(
@@ -1731,11 +1731,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetGCSafePoint");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetGCSafePoint"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Lets the history before a timestamp go.
         pub async fn update_gc_safe_point(
@@ -1753,13 +1753,13 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static(
                 "/pdpb.PD/UpdateGCSafePoint",
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "UpdateGCSafePoint"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Holds the history for a service.
         pub async fn update_service_gc_safe_point(
@@ -1777,14 +1777,14 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static(
                 "/pdpb.PD/UpdateServiceGCSafePoint",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("pdpb.PD", "UpdateServiceGCSafePoint"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Settings of the cluster.
         pub async fn get_cluster_config(
@@ -1802,11 +1802,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetClusterConfig");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetClusterConfig"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes settings of the cluster.
         pub async fn put_cluster_config(
@@ -1824,11 +1824,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/PutClusterConfig");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "PutClusterConfig"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// The operator at work on a region, or the last one.
         pub async fn get_operator(
@@ -1846,11 +1846,11 @@ pub mod pd_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::Codec;
             let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetOperator");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetOperator"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -2181,7 +2181,7 @@ pub mod pd_server {
     impl<T, B> tonic::codegen::Service<http::Request<B>> for PdServer<T>
     where
         T: Pd,
-        B: Body + std::marker::Send + 'static,
+        B: Body<Data = Bytes> + std::marker::Send + 'static,
         B::Error: Into<StdError> + std::marker::Send + 'static,
     {
         type Response = http::Response<tonic::body::Body>;
@@ -2223,7 +2223,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetMembersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2233,7 +2233,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2266,7 +2266,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterInfoSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2276,7 +2276,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2353,7 +2353,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetRegionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2363,7 +2363,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2396,7 +2396,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetPrevRegionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2406,7 +2406,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2439,7 +2439,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetRegionByIDSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2449,7 +2449,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2482,7 +2482,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScanRegionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2492,7 +2492,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2527,7 +2527,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BatchScanRegionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2537,7 +2537,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2618,7 +2618,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetStoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2628,7 +2628,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2661,7 +2661,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetAllStoresSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2671,7 +2671,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2704,7 +2704,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BootstrapSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2714,7 +2714,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2747,7 +2747,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = IsBootstrappedSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2757,7 +2757,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2790,7 +2790,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AllocIDSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2800,7 +2800,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2833,7 +2833,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutStoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2843,7 +2843,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2876,7 +2876,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StoreHeartbeatSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2886,7 +2886,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2967,7 +2967,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AskBatchSplitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2977,7 +2977,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3012,7 +3012,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportBatchSplitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3022,7 +3022,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3055,7 +3055,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetGCSafePointSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3065,7 +3065,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3100,7 +3100,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateGCSafePointSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3110,7 +3110,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3148,7 +3148,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateServiceGCSafePointSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3158,7 +3158,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3193,7 +3193,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3203,7 +3203,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3238,7 +3238,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutClusterConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3248,7 +3248,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3281,7 +3281,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetOperatorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3291,7 +3291,7 @@ pub mod pd_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -337,7 +337,7 @@ pub mod peer_server {
     impl<T, B> tonic::codegen::Service<http::Request<B>> for PeerServer<T>
     where
         T: Peer,
-        B: Body + std::marker::Send + 'static,
+        B: Body<Data = Bytes> + std::marker::Send + 'static,
         B::Error: Into<StdError> + std::marker::Send + 'static,
     {
         type Response = http::Response<tonic::body::Body>;

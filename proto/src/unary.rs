@@ -1,0 +1,143 @@
+//! Unary calls that share one copy of tonic's code.
+//!
+//! tonic's client and server are generic over the messages of a call, so its framing, compression
+//! and status handling are compiled again for each of about a hundred methods, in every crate that
+//! calls or serves one. The generated code calls [`call`] and [`serve`] instead. They hand tonic a
+//! boxed message to encode and take undecoded bytes from it, so only the encoding and decoding of
+//! the message itself is compiled per method. Neither direction copies a message once more.
+
+use std::pin::Pin;
+
+use bytes::{Buf, Bytes};
+use prost::Message;
+use tonic::body::Body;
+use tonic::client::GrpcService;
+use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::{BoxFuture, StdError, http};
+use tonic::server::UnaryService;
+use tonic::{Request, Response, Status, client, server};
+
+/// A message to send, of any type.
+pub(crate) type Outgoing = Box<dyn Encode>;
+
+/// The part of [`Message`] that sending needs, as a trait object.
+pub(crate) trait Encode: Send + Sync {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>);
+}
+
+impl<M: Message> Encode for M {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
+        self.encode(buffer).expect("the buffer grows as needed");
+    }
+}
+
+/// The codec of all unary calls: it encodes an [`Outgoing`] message, and yields a received message
+/// as its bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Codec;
+
+impl tonic::codec::Codec for Codec {
+    type Encode = Outgoing;
+    type Decode = Bytes;
+    type Encoder = Codec;
+    type Decoder = Codec;
+
+    fn encoder(&mut self) -> Codec {
+        Codec
+    }
+
+    fn decoder(&mut self) -> Codec {
+        Codec
+    }
+}
+
+impl Encoder for Codec {
+    type Item = Outgoing;
+    type Error = Status;
+
+    fn encode(&mut self, message: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message.encode_into(buffer);
+        Ok(())
+    }
+}
+
+impl Decoder for Codec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
+
+/// Makes a unary call.
+pub(crate) async fn call<T, M, A>(
+    client: &mut client::Grpc<T>,
+    request: Request<M>,
+    path: http::uri::PathAndQuery,
+    codec: Codec,
+) -> Result<Response<A>, Status>
+where
+    T: GrpcService<Body>,
+    T::ResponseBody: Send + 'static,
+    <T::ResponseBody as tonic::codegen::Body>::Error: Into<StdError>,
+    M: Message + 'static,
+    A: Message + Default,
+{
+    let response = client.unary(request.map(outgoing), path, codec).await?;
+    let (metadata, bytes, extensions) = response.into_parts();
+    Ok(Response::from_parts(metadata, decode(bytes)?, extensions))
+}
+
+/// Serves a unary call with `method`.
+pub(crate) async fn serve<S, M, B>(
+    server: &mut server::Grpc<Codec>,
+    mut method: S,
+    request: http::Request<B>,
+) -> http::Response<Body>
+where
+    S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send,
+    M: Message + Default,
+    B: tonic::codegen::Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<StdError>,
+{
+    let mut method = |request: Request<Bytes>| -> Result<Answer, Status> {
+        let (metadata, extensions, bytes) = request.into_parts();
+        let answer = method.call(Request::from_parts(metadata, extensions, decode(bytes)?));
+        Ok(Box::pin(async { Ok(answer.await?.map(outgoing)) }))
+    };
+    serve_erased(server, Method(&mut method), request.map(Body::new)).await
+}
+
+/// The future of a method's response.
+type Answer = BoxFuture<Response<Outgoing>, Status>;
+
+/// A method of any service. It fails at once if its request cannot be decoded.
+struct Method<'a>(&'a mut (dyn FnMut(Request<Bytes>) -> Result<Answer, Status> + Send));
+
+impl UnaryService<Bytes> for Method<'_> {
+    type Response = Outgoing;
+    type Future = Answer;
+
+    fn call(&mut self, request: Request<Bytes>) -> Answer {
+        (self.0)(request).unwrap_or_else(|status| Box::pin(async { Err(status) }))
+    }
+}
+
+/// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
+fn serve_erased<'a>(
+    server: &'a mut server::Grpc<Codec>,
+    method: Method<'a>,
+    request: http::Request<Body>,
+) -> Pin<Box<dyn Future<Output = http::Response<Body>> + Send + 'a>> {
+    Box::pin(server.unary(method, request))
+}
+
+fn outgoing(message: impl Message + 'static) -> Outgoing {
+    Box::new(message)
+}
+
+/// Decodes a message. A malformed one is `INTERNAL`, as gRPC specifies.
+fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
+    M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
+}
