@@ -12,6 +12,7 @@
 //! A [`Link::call`] is one attempt. [`Link::call_until_answered`] repeats it, and [`repeat`] is the loop
 //! under both this and the stores' calls: nothing else sends a request to placement a second time.
 
+mod erased;
 mod error;
 mod members;
 mod request;
@@ -21,6 +22,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tinykv_proto::pdpb;
@@ -31,6 +33,7 @@ use tonic::{Code, ConnectError, Request, Status};
 
 use crate::address::Address;
 use crate::shell::{Clock, Connections, has_cause, last_cause};
+use erased::{AnyRequest, AnyResponse, downcast};
 use members::Members;
 
 pub use error::CallError;
@@ -222,15 +225,29 @@ impl Link {
         request: R,
         deadline: Duration,
     ) -> Result<R::Response, CallError> {
+        self.call_any(&request, deadline).await.map(downcast::<R>)
+    }
+
+    /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
+    fn call_any<'a>(
+        &'a self,
+        request: &'a dyn AnyRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<AnyResponse, CallError>> {
+        Box::pin(self.send_to_leader(request, deadline))
+    }
+
+    async fn send_to_leader(
+        &self,
+        request: &dyn AnyRequest,
+        deadline: Duration,
+    ) -> Result<AnyResponse, CallError> {
         let mut leader = self.known_leader(deadline).await?;
-        let send_to = |member: Address| {
-            let request = &request;
-            async move { self.send(&member, request.clone(), deadline).await }
-        };
+        let send_to = |member: Address| async move { self.send(&member, request, deadline).await };
         let mut sent = pin!(send_to(leader.clone()));
         loop {
             let successor = async {
-                if R::DELIVERY == Delivery::AtMostOnce {
+                if request.delivery() == Delivery::AtMostOnce {
                     pending::<()>().await;
                 }
                 sleep(SILENCE).await;
@@ -239,7 +256,7 @@ impl Link {
             tokio::select! {
                 biased;
                 answer = &mut sent => {
-                    return answer.map_err(|error| self.on_failure(&leader, R::DELIVERY, error));
+                    return answer.map_err(|error| self.on_failure(&leader, request.delivery(), error));
                 }
                 found = successor => {
                     if let Ok(found) = found
@@ -291,8 +308,8 @@ impl Link {
             .map(|(position, member)| async move {
                 sleep(STAGGER * position as u32).await;
                 let request = pdpb::GetMembersRequest::default();
-                let answer = self.send(&member, request, deadline).await;
-                (member, answer)
+                let answer = self.send(&member, &request, deadline).await;
+                (member, answer.map(downcast::<pdpb::GetMembersRequest>))
             })
             .collect();
         let mut failure = None;
@@ -329,12 +346,12 @@ impl Link {
     }
 
     /// Sends one request to one member.
-    async fn send<R: PlacementRequest>(
+    async fn send(
         &self,
         member: &Address,
-        mut message: R,
+        message: &dyn AnyRequest,
         deadline: Duration,
-    ) -> Result<R::Response, CallError> {
+    ) -> Result<AnyResponse, CallError> {
         let began = self.clock.now();
         let until = self.clock.instant(deadline);
         let about = |what: &str| format!("{member}: {what}");
@@ -346,14 +363,13 @@ impl Link {
             Ok(connected) => connected.map_err(|cause| unreachable(&cause))?,
             Err(_) => return Err(unreachable(NO_CONNECTION)),
         };
-        message.set_header(self.header());
-        let mut request = Request::new(message);
+        let mut request = Request::new(self.header());
         if let Some(key_view) = self.key_view {
             let key_view = MetadataValue::from_static(key_view);
             let metadata = request.metadata_mut();
             metadata.insert(tinykv_proto::ASKER_METADATA, key_view);
         }
-        let answer = timeout_at(until, R::send(connection.channel.clone(), request)).await;
+        let answer = timeout_at(until, message.send(connection.channel.clone(), request)).await;
         if let Ok(answer) = &answer {
             let denial = answer
                 .as_ref()
@@ -364,14 +380,7 @@ impl Link {
         match answer {
             Ok(Ok(response)) => {
                 self.connections.on_answer(&connection);
-                let response = response.into_inner();
-                match R::error(&response) {
-                    Some(error) => Err(CallError::Refused {
-                        kind: error.r#type(),
-                        message: error.message.clone(),
-                    }),
-                    None => Ok(response),
-                }
+                response
             }
             Ok(Err(status)) => match std::error::Error::source(&status) {
                 Some(source) => {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::Asker;
 use tinykv_proto::{ASKER_ENCODED, ASKER_RAW};
@@ -20,7 +21,7 @@ use super::clock::{Clock, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
 use super::lookup;
-use super::rpc::Rpc;
+use super::rpc::{MakeRequest, Rpc};
 use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, Link, PlacementRequest};
@@ -35,6 +36,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The wait between the attempts of a request to placement.
 const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A look-up at placement. Look-ups are rare and their futures large, so they are boxed.
+type Lookup<'a, T> = BoxFuture<'a, Result<T, LookupFailure>>;
 
 /// Everything calls share.
 #[derive(Debug)]
@@ -108,7 +112,18 @@ impl Driver {
         access: Access,
         point: Point,
         deadline: Duration,
-        request: impl FnMut(&Target) -> Result<R, Error> + Send,
+        mut request: impl FnMut(&Target) -> Result<R, Error> + Send,
+    ) -> Result<(R::Response, Arc<Route>), Error> {
+        R::drive(self, access, point, deadline, &mut request).await
+    }
+
+    /// The body of [`Rpc::drive`].
+    pub(super) async fn traced<R: Rpc>(
+        &self,
+        access: Access,
+        point: Point,
+        deadline: Duration,
+        request: MakeRequest<'_, R>,
     ) -> Result<(R::Response, Arc<Route>), Error> {
         let id = self.seeds.lock().next_u64();
         let span = debug_span!( "tinykv_call", request = %format_args!("{id:016x}"),
@@ -120,9 +135,8 @@ impl Driver {
         );
         let mut last = LastAttempt::default();
         let call = self.new_call(access, point, deadline);
-        // Boxed, or each caller above would carry and copy the request and the state of the attempt.
-        let called = Box::pin(self.attempt(call, id, request, &mut last));
-        let called = called.instrument(span.clone()).await;
+        let attempts = self.attempt(call, id, request, &mut last);
+        let called = attempts.instrument(span.clone()).await;
         let outcome = match &called {
             Ok(_) => "ok",
             Err(Error::DefinitelyNot { .. }) => "definitely_not",
@@ -142,7 +156,7 @@ impl Driver {
         &self,
         mut call: Call,
         id: u64,
-        mut request: impl FnMut(&Target) -> Result<R, Error> + Send,
+        request: MakeRequest<'_, R>,
         last: &mut LastAttempt,
     ) -> Result<(R::Response, Arc<Route>), Error> {
         call.set_request_id(id);
@@ -229,7 +243,7 @@ impl Driver {
         Backoff::new(Random::new(self.seeds.lock().next_u64()))
     }
 
-    /// Carries out the steps of a call up to its next attempt. Look-ups are rare and large, so they are boxed.
+    /// Carries out the steps of a call up to its next attempt.
     async fn until_sent(&self, call: &mut Call) -> Result<Target, Error> {
         loop {
             let step = call.next(&self.routes.lock(), self.clock.now());
@@ -238,7 +252,7 @@ impl Driver {
                 Step::GiveUp(error) => return Err(error),
                 Step::Wait { until } => sleep_until(self.clock.instant(until)).await,
                 Step::Locate { point, timeout } => {
-                    let located = Box::pin(self.look_up(&point, timeout)).await;
+                    let located = self.look_up(&point, timeout).await;
                     if located.is_err()
                         && let Some(reason) = self.lasting_failure()
                     {
@@ -247,7 +261,7 @@ impl Driver {
                     call.on_located(&mut self.routes.lock(), located, self.clock.now());
                 }
                 Step::FindStore { store, timeout } => {
-                    let found = Box::pin(self.find_store(store, timeout)).await;
+                    let found = self.find_store(store, timeout).await;
                     call.on_store(&mut self.routes.lock(), store, found, self.clock.now());
                 }
             }
@@ -267,26 +281,25 @@ impl Driver {
         })
     }
 
-    async fn look_up(&self, point: &Point, timeout: Duration) -> Result<Route, LookupFailure> {
-        let located = lookup::locate(
-            &self.placement,
-            self.asker,
-            point,
-            self.lookup_deadline(timeout),
-        )
-        .await;
-        located.or_else(|failure| match (failure, &self.fallback) {
-            (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
-            (failure, Some(known)) => known.route(point).ok_or(failure),
+    fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Route> {
+        let deadline = self.lookup_deadline(timeout);
+        Box::pin(async move {
+            let located = lookup::locate(&self.placement, self.asker, point, deadline).await;
+            located.or_else(|failure| match (failure, &self.fallback) {
+                (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
+                (failure, Some(known)) => known.route(point).ok_or(failure),
+            })
         })
     }
 
-    async fn find_store(&self, store: StoreId, timeout: Duration) -> Result<String, LookupFailure> {
+    fn find_store(&self, store: StoreId, timeout: Duration) -> Lookup<'_, String> {
         let deadline = self.lookup_deadline(timeout);
-        let found = lookup::store_address(&self.placement, store, deadline).await;
-        found.or_else(|failure| match (failure, &self.fallback) {
-            (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
-            (failure, Some(known)) => known.address(store).ok_or(failure),
+        Box::pin(async move {
+            let found = lookup::store_address(&self.placement, store, deadline).await;
+            found.or_else(|failure| match (failure, &self.fallback) {
+                (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
+                (failure, Some(known)) => known.address(store).ok_or(failure),
+            })
         })
     }
 

@@ -1,5 +1,9 @@
 //! The calls of a store that this client makes: how each is sent.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
 use tinykv_proto::kvrpcpb;
 use tinykv_proto::store;
 use tinykv_proto::store::store_client::StoreClient;
@@ -9,16 +13,41 @@ use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
+use super::Driver;
+use crate::error::Error;
+use crate::retry::{Access, Target};
 use crate::route_fallback::OwnStore;
+use crate::routing::{Point, Route};
 use crate::wire::Ask;
 
 /// Bytes of a response at most. Stores keep pages far below; a single value has up to 8 MiB.
 pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
+/// Makes the request of one attempt, for the target that it will be sent to.
+pub(crate) type MakeRequest<'a, R> = &'a mut (dyn FnMut(&Target) -> Result<R, Error> + Send);
+
+/// A call in progress. It ends with the response and the route that brought it.
+pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
+
 /// A request that can be sent.
 pub(crate) trait Rpc: Ask {
     /// What it is called, as in the protocol's service.
     const NAME: &'static str;
+
+    /// Makes a call with all its attempts.
+    ///
+    /// The implementations are not generic and box their future, so the retry loop is compiled once
+    /// for each kind of request, in this crate and with its optimisation level. A generic function
+    /// would be compiled for each caller, in the caller's crate.
+    fn drive<'a>(
+        driver: &'a Driver,
+        access: Access,
+        point: Point,
+        deadline: Duration,
+        request: MakeRequest<'a, Self>,
+    ) -> Pending<'a, Self::Response>
+    where
+        Self: Sized;
 
     /// Sends the request as a call of its own.
     fn unary(
@@ -54,6 +83,16 @@ macro_rules! rpc {
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
         impl Rpc for $request {
             const NAME: &'static str = stringify!($method);
+
+            fn drive<'a>(
+                driver: &'a Driver,
+                access: Access,
+                point: Point,
+                deadline: Duration,
+                request: MakeRequest<'a, Self>,
+            ) -> Pending<'a, Self::Response> {
+                Box::pin(driver.traced(access, point, deadline, request))
+            }
 
             async fn unary(
                 channel: Channel,
