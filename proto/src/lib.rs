@@ -1,7 +1,8 @@
 //! The messages and services on TinyKV's wire, compiled from the .proto files of this crate.
 //!
 //! The compiled code is kept in `src/generated`: a build of TinyKV then takes no compiler of .proto
-//! files and its dependencies. After a change of a .proto file, the test `generated` writes it anew.
+//! files and its dependencies. After a change of a .proto file,
+//! `cargo test -p tinykv-proto-generator` rewrites it.
 //!
 //! Seven packages are TiKV's, so that the clients people already have work: [`metapb`],
 //! [`errorpb`], [`eraftpb`], [`pdpb`], [`keyspacepb`], [`kvrpcpb`] and [`tikvpb`], each with only

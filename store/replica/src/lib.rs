@@ -151,7 +151,7 @@ mod run;
 mod shard;
 mod tombstone;
 
-#[cfg(any(test, feature = "testing"))]
+// Not behind a feature: tests would enable it, and compile every crate above this one again.
 pub mod testing;
 
 pub use codec::{Decoder, Encoder, FormatError};

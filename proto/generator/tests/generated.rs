@@ -1,10 +1,10 @@
-//! The code in `src/generated` is what the .proto files say.
+//! The code in `proto/src/generated` is what the .proto files say.
 
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-/// Every .proto file, relative to the crate.
+/// Every .proto file, relative to `proto`.
 const FILES: [&str; 15] = [
     "etcdserverpb.proto",
     "metapb.proto",
@@ -52,9 +52,9 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
         .generate_default_stubs(true)
         .include_file("packages.rs")
         .out_dir(folder.path())
-        .compile_fds(protox::compile(FILES, ["."])?)?;
+        .compile_fds(protox::compile(FILES, [".."])?)?;
 
-    let kept = Path::new("src/generated");
+    let kept = Path::new("../src/generated");
     let mut written = Vec::new();
     for file in fs::read_dir(folder.path())? {
         let name = file?.file_name();
@@ -66,12 +66,12 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     }
     assert!(
         written.is_empty(),
-        "the .proto files had changed; commit what was written into src/generated: {written:?}"
+        "the .proto files had changed; commit what was written into proto/src/generated: {written:?}"
     );
     Ok(())
 }
 
-/// Rewrites the unary methods of clients and servers to use `src/unary.rs`.
+/// Rewrites the unary methods of clients and servers to use `proto/src/unary.rs`.
 fn share_unary_code(generated: &str) -> String {
     const CODEC: &str = "tonic_prost::ProstCodec::default()";
     const CALLS: [(&str, &str); 2] = [
