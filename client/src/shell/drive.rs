@@ -21,7 +21,8 @@ use super::clock::{Clock, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
 use super::lookup;
-use super::rpc::{MakeRequest, Rpc};
+use super::messages::Messages;
+use super::rpc::Rpc;
 use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, Link, PlacementRequest};
@@ -117,17 +118,18 @@ impl Driver {
         R::drive(self, access, point, deadline, &mut request).await
     }
 
-    /// The body of [`Rpc::drive`].
-    pub(super) async fn traced<R: Rpc>(
+    /// Makes the call `name` inside its span, and returns the route that brought the response.
+    pub(super) async fn traced(
         &self,
+        name: &'static str,
         access: Access,
         point: Point,
         deadline: Duration,
-        request: MakeRequest<'_, R>,
-    ) -> Result<(R::Response, Arc<Route>), Error> {
+        messages: &mut dyn Messages,
+    ) -> Result<Arc<Route>, Error> {
         let id = self.seeds.lock().next_u64();
         let span = debug_span!( "tinykv_call", request = %format_args!("{id:016x}"),
-            call = R::NAME,
+            call = name,
             attempts = Empty,
             region = Empty,
             store = Empty,
@@ -135,7 +137,7 @@ impl Driver {
         );
         let mut last = LastAttempt::default();
         let call = self.new_call(access, point, deadline);
-        let attempts = self.attempt(call, id, request, &mut last);
+        let attempts = self.attempt(call, id, messages, &mut last);
         let called = attempts.instrument(span.clone()).await;
         let outcome = match &called {
             Ok(_) => "ok",
@@ -152,30 +154,30 @@ impl Driver {
     }
 
     /// Makes attempts until one brings an answer or the call is over.
-    async fn attempt<R: Rpc>(
+    async fn attempt(
         &self,
         mut call: Call,
         id: u64,
-        request: MakeRequest<'_, R>,
+        messages: &mut dyn Messages,
         last: &mut LastAttempt,
-    ) -> Result<(R::Response, Arc<Route>), Error> {
+    ) -> Result<Arc<Route>, Error> {
         call.set_request_id(id);
         loop {
             let target = self.until_sent(&mut call).await?;
-            let request = request(&target)?;
+            let mut context = wire::context(&target, self.placement.cluster_id());
+            context.task_id = id;
+            messages.prepare(&target, context)?;
             *last = LastAttempt {
                 number: last.number + 1,
                 region: target.route.region,
                 store: target.peer.store,
             };
-            let mut context = wire::context(&target, self.placement.cluster_id());
-            context.task_id = id;
             let (connections, own) = (&self.connections, self.own.as_ref());
-            let answer = exchange(connections, own, self.clock, &target, context, request);
+            let answer = exchange(connections, own, self.clock, &target, messages);
             match answer.await {
-                Ok(response) => {
+                Ok(()) => {
                     call.on_success(&mut self.routes.lock());
-                    return Ok((response, target.route));
+                    return Ok(target.route);
                 }
                 Err(failure) => {
                     debug!(region = %last.region, store = %last.store, %failure, "an attempt failed");

@@ -3,39 +3,36 @@
 use std::error::Error;
 use std::time::Duration;
 
-use tinykv_proto::kvrpcpb;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
-use tokio::time::{Instant, timeout_at};
-use tonic::{Code, ConnectError, Request, Status};
+use tokio::time::timeout_at;
+use tonic::{Code, ConnectError, Status};
 
-use super::batch_stream::{Broken, REQUEST_BYTES_MAX};
+use super::batch_stream::Broken;
 use super::clock::Clock;
 use super::connections::{Connection, Connections, has_cause, last_cause};
-use super::rpc::Rpc;
+use super::messages::{Messages, Via};
 use crate::retry::{Failure, Target};
 use crate::route_fallback::OwnStore;
-use crate::wire::verdict;
 
-/// Sends a request where the target says. The deadline travels with it (K5).
-pub(super) async fn exchange<R: Rpc>(
+/// Sends the prepared request where the target says. The deadline travels with it (K5).
+pub(super) async fn exchange(
     connections: &Connections,
     own: Option<&OwnStore>,
     clock: Clock,
     target: &Target,
-    context: kvrpcpb::Context,
-    mut request: R,
-) -> Result<R::Response, Failure> {
+    messages: &mut dyn Messages,
+) -> Result<(), Failure> {
     let began = clock.now();
     let deadline = began + target.timeout;
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
-        request.set_context(context);
-        return Box::pin(within(
-            own,
-            clock.instant(deadline),
-            target.timeout,
-            request,
-        ))
-        .await;
+        let sent = messages.send(Via::OwnStore(own.clone()), target.timeout);
+        return match timeout_at(clock.instant(deadline), sent).await {
+            Ok(Ok(verdict)) => verdict,
+            Ok(Err(status)) => Err(classify(&status, target.timeout)),
+            Err(_) => Err(Failure::TimedOut {
+                after: target.timeout,
+            }),
+        };
     }
     let connected = timeout_at(clock.instant(deadline), connections.get(&target.address)).await;
     let connection = match connected {
@@ -51,25 +48,19 @@ pub(super) async fn exchange<R: Rpc>(
             });
         }
     };
-    request.set_context(context);
     if let Some(stream) = connection.stream()
-        && request.encoded_len() <= REQUEST_BYTES_MAX
+        && let Some(asked) = messages.take_command()
     {
-        match request.into_command() {
-            Ok(asked) => {
-                let called = stream.call(asked, clock.instant(deadline)).await;
-                return on_stream::<R>(connections, &connection, called, began, target.timeout);
-            }
-            Err(unsuited) => request = unsuited,
-        }
+        let called = stream.call(asked, clock.instant(deadline)).await;
+        let answer = on_stream(connections, &connection, called, began, target.timeout)?;
+        return messages.on_command_answered(answer);
     }
-    let mut request = Request::new(request);
-    request.set_timeout(deadline.saturating_sub(clock.now()));
-    let sent = Box::pin(R::unary(connection.channel.clone(), request));
+    let via = Via::Channel(connection.channel.clone());
+    let sent = messages.send(via, deadline.saturating_sub(clock.now()));
     match timeout_at(clock.instant(deadline), sent).await {
-        Ok(Ok(response)) => {
+        Ok(Ok(verdict)) => {
             connections.on_answer(&connection);
-            verdict::<R>(response.into_inner())
+            verdict
         }
         Ok(Err(status)) => Err(failed(
             connections,
@@ -87,35 +78,16 @@ pub(super) async fn exchange<R: Rpc>(
     }
 }
 
-/// Makes a call at the store of this process.
-async fn within<R: Rpc>(
-    own: &OwnStore,
-    until: Instant,
-    timeout: Duration,
-    request: R,
-) -> Result<R::Response, Failure> {
-    let mut request = Request::new(request);
-    request.set_timeout(timeout);
-    match timeout_at(until, R::within(own.clone(), request)).await {
-        Ok(Ok(response)) => verdict::<R>(response.into_inner()),
-        Ok(Err(status)) => Err(classify(&status, timeout)),
-        Err(_) => Err(Failure::TimedOut { after: timeout }),
-    }
-}
-
 /// What became of a request on a stream.
-fn on_stream<R: Rpc>(
+fn on_stream(
     connections: &Connections,
     connection: &Connection,
     called: Result<Answer, Broken>,
     began: Duration,
     timeout: Duration,
-) -> Result<R::Response, Failure> {
-    match called.map(R::from_command) {
-        Ok(Some(response)) => verdict::<R>(response),
-        Ok(None) => Err(Failure::Lost {
-            cause: "the answer is to another kind of request".to_owned(),
-        }),
+) -> Result<Answer, Failure> {
+    match called {
+        Ok(answer) => Ok(answer),
         // Not sent, so the same store may be asked once more, another way.
         Err(Broken::NotTaken) => Err(Failure::Busy {
             reason: "the stream took no more requests".to_owned(),

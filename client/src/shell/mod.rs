@@ -10,6 +10,7 @@ mod connections;
 mod drive;
 mod exchange;
 mod lookup;
+mod messages;
 mod parts;
 mod rpc;
 

@@ -14,6 +14,7 @@ use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
 use super::Driver;
+use super::messages::MessagesOf;
 use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::route_fallback::OwnStore;
@@ -31,14 +32,11 @@ pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
 
 /// A request that can be sent.
 pub(crate) trait Rpc: Ask {
-    /// What it is called, as in the protocol's service.
-    const NAME: &'static str;
-
     /// Makes a call with all its attempts.
     ///
-    /// The implementations are not generic and box their future, so the retry loop is compiled once
-    /// for each kind of request, in this crate and with its optimisation level. A generic function
-    /// would be compiled for each caller, in the caller's crate.
+    /// The implementations are not generic and box their future, so a call is compiled in this
+    /// crate, with its optimisation level. A generic function would be compiled for each caller, in
+    /// the caller's crate.
     fn drive<'a>(
         driver: &'a Driver,
         access: Access,
@@ -82,8 +80,6 @@ pub(crate) trait Rpc: Ask {
 macro_rules! rpc {
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
         impl Rpc for $request {
-            const NAME: &'static str = stringify!($method);
-
             fn drive<'a>(
                 driver: &'a Driver,
                 access: Access,
@@ -91,7 +87,12 @@ macro_rules! rpc {
                 deadline: Duration,
                 request: MakeRequest<'a, Self>,
             ) -> Pending<'a, Self::Response> {
-                Box::pin(driver.traced(access, point, deadline, request))
+                Box::pin(async move {
+                    let mut messages = MessagesOf::new(request);
+                    let name = stringify!($method);
+                    let route = driver.traced(name, access, point, deadline, &mut messages).await?;
+                    Ok((messages.into_response(), route))
+                })
             }
 
             async fn unary(

@@ -9,6 +9,7 @@ use http::{HeaderValue, Request, Response, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::body::Body;
+use tonic::codegen::BoxFuture;
 use tonic::transport::{self, Endpoint};
 use tower_service::Service;
 
@@ -97,10 +98,18 @@ impl Credentials {
     /// # Errors
     /// The server cannot be reached or is not trusted.
     pub async fn connect(&self, endpoint: Endpoint) -> Result<Channel, transport::Error> {
-        Ok(self.channel(match &self.connector {
-            Some(connector) => Box::pin(endpoint.connect_with_connector(connector.clone())).await?,
-            None => Box::pin(endpoint.connect()).await?,
-        }))
+        Ok(self.channel(self.connecting(endpoint).await?))
+    }
+
+    /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it, and this
+    /// one holds a whole HTTP/2 client.
+    fn connecting(&self, endpoint: Endpoint) -> BoxFuture<transport::Channel, transport::Error> {
+        match self.connector.clone() {
+            Some(connector) => {
+                Box::pin(async move { endpoint.connect_with_connector(connector).await })
+            }
+            None => Box::pin(async move { endpoint.connect().await }),
+        }
     }
 
     /// A channel that connects at its first request.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tinykv_proto::security::protection_server::ProtectionServer;
 use tonic::service::Routes;
@@ -125,6 +126,25 @@ pub async fn serve(
     services: Routes,
     pages: axum::Router,
     stop: impl Future<Output = ()> + Send,
+) -> Result<(), Failure> {
+    serve_boxed(listener, services, pages, Box::pin(stop)).await
+}
+
+/// Not generic and boxed, so that the HTTP server is compiled once, in this crate.
+fn serve_boxed(
+    listener: Listener,
+    services: Routes,
+    pages: axum::Router,
+    stop: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(run(listener, services, pages, stop))
+}
+
+async fn run(
+    listener: Listener,
+    services: Routes,
+    pages: axum::Router,
+    stop: BoxFuture<'_, ()>,
 ) -> Result<(), Failure> {
     let Listener {
         acceptor,
