@@ -2,7 +2,7 @@
 //! its own, against stores in this process that only keep a map.
 //!
 //! ```console
-//! $ cargo run --release -p tinykv-client --example coalescing
+//! $ cargo bench -p tinykv-client
 //! ```
 
 #[path = "../tests/raw_client/fake/mod.rs"]
