@@ -57,6 +57,14 @@ async fn keys_load_a_store_joins_and_another_is_drained() {
     })
     .await;
 
+    // The forecast rests on the sizes that the leaders have reported.
+    until("sizes are reported", async || {
+        let regions = cluster.json("region list");
+        let counts = items(&regions).iter().map(|it| &it["approximate_keys"]);
+        counts.map(number).sum::<u64>() >= keys * 98 / 100
+    })
+    .await;
+
     let (forecast, began) = (
         cluster.json(&format!("simulate remove-store {leaving}")),
         Instant::now(),
