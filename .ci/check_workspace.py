@@ -39,11 +39,12 @@ for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
 PRODUCT = {name.removeprefix("tinykv-") for name in EDGES}
+EDGES["tinykv-proto-generator"] = set()
 EDGES["tinykv-isolation"] = {"env"}
 EDGES["tinykv-sim"] = PRODUCT | {"isolation"}
 EDGES["tinykv-cluster"] = PRODUCT | {"isolation"}
 EDGES["tinykv-lab"] = PRODUCT | {"sim", "cluster"}
-EDGES["tinykv-tests"] = PRODUCT | {"sim", "cluster"}
+EDGES["tinykv-tests"] = PRODUCT | {"isolation", "cluster"}
 
 # Code of the store once more, on shuttle's locks instead of real ones: nobody else may use these.
 EDGES["tinykv-sync-shuttle"] = set()

@@ -166,3 +166,6 @@ pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
     }
     outcome
 }
+
+#[cfg(test)]
+mod tests;
