@@ -17,6 +17,9 @@ pub(crate) struct Args {
     /// Only these mutants
     #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
     only: Vec<Mutant>,
+    /// These mutants may survive without failing the run
+    #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
+    may_survive: Vec<Mutant>,
     /// Seeds that each gets at most, from 0 on
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
@@ -87,9 +90,14 @@ fn run(args: &Args) -> Result<(), String> {
     if let Some(path) = &args.ledger {
         ledger::append(path, "bank", &figures).map_err(|e| format!("{}: {e}", path.display()))?;
     }
-    match figures.survived.is_empty() {
+    let survivors: Vec<Mutant> = results
+        .iter()
+        .filter(|(mutant, found)| found.is_none() && !args.may_survive.contains(mutant))
+        .map(|(mutant, _)| *mutant)
+        .collect();
+    match survivors.is_empty() {
         true => Ok(()),
-        false => Err(format!("survived: {}", figures.survived.join(", "))),
+        false => Err(format!("survived: {survivors:?}")),
     }
 }
 
