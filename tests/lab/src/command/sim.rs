@@ -89,7 +89,7 @@ impl Args {
 /// The command that runs a seed again.
 fn replay(seed: u64, setup: &Setup) -> String {
     let arguments = setup.arguments();
-    format!("cargo run --release -p tinykv-lab -- sim --seed {seed} {arguments}")
+    format!("cargo run -p tinykv-lab -- sim --seed {seed} {arguments}")
 }
 
 fn minimize(setup: &Setup, seed: u64) -> Result<(), String> {
