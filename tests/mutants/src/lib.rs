@@ -8,7 +8,7 @@
 //! seed which check spoke up. A mutant that nobody finds is a hole in the simulator.
 //!
 //! ```text
-//! cargo run -p tinykv-lab --features mutants -- bank
+//! cargo run --release -p tinykv-lab --features mutants -- bank
 //! ```
 //!
 //! What it printed stands in `README.md` beside this crate, and so does what the scripts of the
