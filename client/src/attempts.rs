@@ -26,6 +26,9 @@ pub struct AttemptLog {
     made: usize,
     /// See [`AttemptLog::request_id`].
     pub(crate) request_id: Option<u64>,
+    /// Whether the log proves that no attempt took effect. Requests of transactions are retried after a lost
+    /// answer, so their last failure alone does not prove it.
+    pub(crate) is_conclusive: bool,
 }
 
 /// One attempt or look-up and how it ended, or several that were all alike.
@@ -70,6 +73,7 @@ impl AttemptLog {
             entries: Vec::new(),
             made: 0,
             request_id: None,
+            is_conclusive: false,
         }
     }
 

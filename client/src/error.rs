@@ -195,6 +195,13 @@ impl Error {
         self.attempts()
     }
 
+    /// Marks the error as not proving that earlier attempts had no effect.
+    pub(crate) fn inconclusive(mut self) -> Error {
+        let (Error::DefinitelyNot { story, .. } | Error::Undetermined { story, .. }) = &mut self;
+        story.is_conclusive = false;
+        self
+    }
+
     /// A request that makes no sense.
     pub(crate) fn bad_request(what: &'static str) -> Error {
         Error::before(Reason::BadRequest { what })

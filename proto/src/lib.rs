@@ -46,5 +46,9 @@ pub const ASKER_RAW: &str = "raw";
 /// Value of [`ASKER_METADATA`]: keys and bounds are memcomparable encodings.
 pub const ASKER_ENCODED: &str = "encoded";
 
+/// Message of the status `UNAVAILABLE` with which a process refuses a request, unread, because all its
+/// connections for clients are taken.
+pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
+
 pub use generated::tinykv::{backup, check, explain, peer, placement, security, store};
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};

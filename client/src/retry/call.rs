@@ -153,6 +153,8 @@ struct Sent {
 impl Call {
     /// A call that begins now and may take so long.
     pub fn new(access: Access, point: Point, now: Duration, limit: Duration, seed: u64) -> Call {
+        let mut log = AttemptLog::new(now, limit);
+        log.is_conclusive = true;
         Call {
             access,
             point,
@@ -169,7 +171,7 @@ impl Call {
             attempts: 0,
             silences: 0,
             obstacle: None,
-            log: AttemptLog::new(now, limit),
+            log,
         }
     }
 
@@ -289,6 +291,7 @@ impl Call {
             address: sent.address.clone(),
         };
         self.log.add(sent.at, now, asked, failure.to_string());
+        self.log.is_conclusive &= failure.proves_not_applied();
         self.obstacle = Some(reason(failure));
         match table::decide(failure, self.access) {
             Decision::SwitchLeader(leader) => self.switch_leader(routes, &sent, leader, now),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::Asker;
+use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::{ASKER_ENCODED, ASKER_RAW};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
@@ -25,7 +26,7 @@ use super::messages::Messages;
 use super::rpc::Rpc;
 use crate::address::Address;
 use crate::error::{Error, Reason};
-use crate::placement::{self, Link, PlacementRequest};
+use crate::placement::{self, CallError, Link, PlacementRequest};
 use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{OwnStore, RouteFallback};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
@@ -224,9 +225,16 @@ impl Driver {
                 && self.lasting_failure().is_none()
                 && self.clock.now() + PLACEMENT_RETRY_INTERVAL < deadline
         });
-        answered
-            .await
-            .map_err(|error| Error::before(LookupFailure::from(error).into()))
+        answered.await.map_err(|error| {
+            Error::before(match error {
+                CallError::Unauthenticated { message }
+                | CallError::Refused {
+                    kind: ErrorType::Unknown | ErrorType::InvalidValue,
+                    message,
+                } => Reason::Refused { message },
+                error => LookupFailure::from(error).into(),
+            })
+        })
     }
 
     /// The next call for the region looks it up.
@@ -264,6 +272,11 @@ impl Driver {
                 }
                 Step::FindStore { store, timeout } => {
                     let found = self.find_store(store, timeout).await;
+                    if found.is_err()
+                        && let Some(reason) = self.lasting_failure()
+                    {
+                        return Err(Error::before(reason));
+                    }
                     call.on_store(&mut self.routes.lock(), store, found, self.clock.now());
                 }
             }

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tokio::time::timeout_at;
 use tonic::{Code, ConnectError, Status};
@@ -147,6 +148,9 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
             message: status.message().to_owned(),
         },
         Code::DeadlineExceeded => Failure::TimedOut { after: timeout },
+        Code::Unavailable | Code::OutOfRange if is_refused_unread(status) => Failure::Refused {
+            message: status.message().to_owned(),
+        },
         Code::OutOfRange => Failure::Undetermined {
             message: status.message().to_owned(),
         },
@@ -156,6 +160,43 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
                 None => format!("{:?}: {}", status.code(), status.message()),
             };
             Failure::Lost { cause }
+        }
+    }
+}
+
+/// Returns whether a store refused the request before decoding it.
+fn is_refused_unread(status: &Status) -> bool {
+    // tonic has the same words for a response that is too long. Only a status from the store has headers.
+    let is_too_long = status
+        .message()
+        .contains("decoded message length too large");
+    status.message() == TOO_MANY_CONNECTIONS || is_too_long && !status.metadata().is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_by_the_store_is_definite() {
+        let received = |status: Status| {
+            let response = status.into_http::<()>();
+            Status::from_header_map(response.headers()).expect("a status")
+        };
+        let too_long = |what| Status::out_of_range(format!("{what} message length too large"));
+        for (status, is_refusal) in [
+            (received(Status::unavailable(TOO_MANY_CONNECTIONS)), true),
+            (received(Status::permission_denied("no grant")), true),
+            (received(Status::invalid_argument("no key")), true),
+            (received(too_long("decoded")), true),
+            (received(too_long("encoded")), false),
+            (too_long("decoded"), false),
+            (received(Status::unavailable("a proxy lost it")), false),
+        ] {
+            let failure = classify(&status, Duration::ZERO);
+            let is_final = matches!(failure, Failure::Refused { .. });
+            assert_eq!(is_final, is_refusal, "{status:?}");
+            assert_eq!(failure.proves_not_applied(), is_refusal, "{status:?}");
         }
     }
 }

@@ -94,7 +94,11 @@ impl Driver {
         let mut parts = Parts::new(group);
         while let Some(point) = parts.point() {
             let request = |target: &Target| request(parts.part(&target.route));
-            let (response, _) = self.call(point, deadline, request).await?;
+            let (response, _) = match self.call(point, deadline, request).await {
+                // An attempt before the split may have carried these items, too.
+                Err(error) if !answers.is_empty() => return Err(error.inconclusive()),
+                called => called?,
+            };
             let (carried, after) = rest.split_at(parts.take().len());
             answers.push((carried, response));
             rest = after;

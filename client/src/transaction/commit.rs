@@ -80,6 +80,8 @@ pub struct Commit {
     doubt: Option<TransactionError>,
     /// Whether locking the keys may have committed them.
     is_tried_at_once: bool,
+    /// Whether the keys are being locked for the second time, or later.
+    is_repeated: bool,
 }
 
 impl Commit {
@@ -119,6 +121,7 @@ impl Commit {
 
     /// The locks that were in the way are gone, or may be.
     pub fn on_settled(&mut self) {
+        self.is_repeated = true;
         self.step = Step::Lock;
     }
 
@@ -162,6 +165,12 @@ impl Commit {
     /// A call or a wait of the present step has failed for good.
     pub fn on_failure(&mut self, error: TransactionError) {
         self.step = match (&self.step, error) {
+            // Some keys were never locked, so the transaction is not committed.
+            (Step::Lock, TransactionError::Call(error))
+                if !self.is_repeated && error.attempts().is_conclusive =>
+            {
+                Step::Failed(error.into())
+            }
             // A copy of a request that was refused for a lock may still arrive, after that lock has gone.
             (Step::Lock | Step::Settle(_), error) if self.is_tried_at_once => {
                 self.doubt = Some(error);

@@ -6,6 +6,7 @@ use super::Timestamp;
 use super::commit::Refusal;
 use super::fate::{Fate, Lock};
 use super::writes::{Mutation, Write};
+use crate::wire::{LOCK_LOST, TOO_OLD};
 
 pub(crate) fn lock(info: kvrpcpb::LockInfo) -> Lock {
     Lock {
@@ -36,11 +37,10 @@ pub(crate) fn refusal(error: kvrpcpb::KeyError) -> Refusal {
     if let Some(deadlock) = error.deadlock {
         return Refusal::Deadlock(deadlock.lock_key);
     }
-    // TiKV's protocol has only texts for these.
-    if error.abort.starts_with("PessimisticLock") {
+    if error.abort.starts_with(LOCK_LOST) {
         return Refusal::RolledBack;
     }
-    if error.abort.contains("safe point") {
+    if error.abort.contains(TOO_OLD) {
         return Refusal::TooOld;
     }
     Refusal::Other(match (error.abort, error.retryable) {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::{TransactionClient, TransactionError, convert};
+use crate::error::{Doubt, Error};
 use crate::range::Visit;
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk};
@@ -12,6 +13,9 @@ impl TransactionClient {
     /// Removes the keys of a range with all their history, from `start` up to but not including `end`; empty bounds
     /// are none. This is no transaction: readers of the past miss the keys, too, and nobody else may use the range
     /// meanwhile. It takes one call for each region, however many keys there are.
+    ///
+    /// # Errors
+    /// The regions before the one that failed stay removed. The error is undetermined if that one may be, too.
     pub async fn destroy_range(
         &self,
         start: impl Into<Bytes>,
@@ -30,7 +34,8 @@ impl TransactionClient {
         };
         while destruction.point().is_some() {
             let deadline = cluster.deadline();
-            cluster.driver.go_on(&mut destruction, deadline).await?;
+            let removed = cluster.driver.go_on(&mut destruction, deadline).await;
+            removed.map_err(admit_doubt)?;
             if !destruction.error.is_empty() {
                 let error = kvrpcpb::KeyError {
                     abort: destruction.error,
@@ -40,6 +45,20 @@ impl TransactionClient {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes the error of a call undetermined if one of its attempts may have taken effect.
+fn admit_doubt(error: Error) -> Error {
+    match error {
+        Error::DefinitelyNot { reason, story }
+            if !story.is_conclusive && !story.attempts().is_empty() =>
+        {
+            let cause = reason.to_string();
+            let doubt = Doubt::ConnectionLost { cause };
+            Error::Undetermined { doubt, story }
+        }
+        error => error,
     }
 }
 

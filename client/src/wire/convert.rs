@@ -99,7 +99,11 @@ pub fn failure(error: errorpb::Error) -> Failure {
         };
     }
     if let Some(too_large) = error.raft_entry_too_large {
-        let message = format!("{} bytes are too many for one entry", too_large.entry_size);
+        let message = match too_large.entry_size {
+            // A store refuses a raw read in this way, because TiKV's clients would miss a text.
+            0 => error.message,
+            size => format!("{size} bytes are too many for one entry"),
+        };
         return Failure::Refused { message };
     }
     if let Some(undetermined) = error.undetermined_result {

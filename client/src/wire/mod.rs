@@ -11,4 +11,5 @@ mod verdict;
 pub use ask::Ask;
 pub use convert::{context, failure, route};
 pub use transactional::decode_bounds;
+pub(crate) use transactional::{LOCK_LOST, TOO_OLD};
 pub use verdict::verdict;

@@ -14,8 +14,21 @@ use tinykv_proto::{backup, errorpb, kvrpcpb, metapb};
 use super::Ask;
 use crate::retry::Access;
 
+/// Begins the text of the error for a pessimistic lock that is gone. TiKV's protocol has no field for it.
+pub(crate) const LOCK_LOST: &str = "PessimisticLock";
+
+/// Occurs in the text of the error for a transaction that began before the safe point.
+pub(crate) const TOO_OLD: &str = "safe point";
+
+/// Returns the reason if the store refused a prewrite without looking at its keys, as for a missing grant. That
+/// says nothing about earlier attempts, so it fails the call and is no answer.
+fn refusal_of_call(errors: &[kvrpcpb::KeyError]) -> Option<String> {
+    let text = &errors.first()?.abort;
+    super::ask::told(text).filter(|text| !text.starts_with(LOCK_LOST) && !text.contains(TOO_OLD))
+}
+
 macro_rules! ask {
-    ($($request:ident => $response:ident),* $(,)?) => {$(
+    ($($request:ident => $response:ident $([$errors:ident])?),* $(,)?) => {$(
         impl Ask for kvrpcpb::$request {
             type Response = kvrpcpb::$response;
 
@@ -36,7 +49,7 @@ macro_rules! ask {
             }
 
             fn refusal(_response: &Self::Response) -> Option<String> {
-                None
+                None$(.or(refusal_of_call(&_response.$errors)))?
             }
         }
     )*};
@@ -46,7 +59,7 @@ ask!(
     GetRequest => GetResponse,
     BatchGetRequest => BatchGetResponse,
     ScanRequest => ScanResponse,
-    PrewriteRequest => PrewriteResponse,
+    PrewriteRequest => PrewriteResponse [errors],
     CommitRequest => CommitResponse,
     BatchRollbackRequest => BatchRollbackResponse,
     TxnHeartBeatRequest => TxnHeartBeatResponse,

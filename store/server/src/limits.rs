@@ -13,8 +13,9 @@ use tinykv_transaction::Timestamp;
 /// Longest bound of a range in bytes. Bounds of regions may be encodings, and so longer than keys.
 pub const BOUND_BYTES_MAX: usize = 128 << 10;
 
-/// Most keys one scan answers; a larger limit is lowered to it, as clients expect.
-pub const SCAN_KEYS_MAX: usize = 10_240;
+/// Most keys in the answer to one scan. A scan that finds more is refused, because clients take an answer with
+/// fewer keys than they asked for as the end of the region.
+pub const SCAN_KEYS_MAX: usize = 262_144;
 
 /// Most keys one counted removal takes: their values are read when it is applied.
 pub const REMOVE_KEYS_MAX: usize = 1024;
@@ -40,6 +41,9 @@ pub enum Refused {
     /// See [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     AnswerTooLong,
+    /// See [`SCAN_KEYS_MAX`].
+    #[error("the scan finds more than {SCAN_KEYS_MAX} keys in one region; give it a lower limit")]
+    ScanTooLong,
     /// Raw calls know one column family.
     #[error("column family `{0}` does not exist; raw calls know `default` (or an empty name)")]
     ColumnFamily(String),
@@ -129,6 +133,19 @@ pub fn check_column_family(name: &str) -> Result<(), Refused> {
     }
 }
 
+/// Returns how many keys a scan with this limit reads: enough to notice that [`SCAN_KEYS_MAX`] is exceeded.
+pub fn scan_keys_max(limit: u32) -> usize {
+    (limit as usize).min(SCAN_KEYS_MAX + 1)
+}
+
+/// Refuses the result of a scan that [`scan_keys_max`] may have cut short.
+pub fn check_scan(limit: u32, found: usize) -> Result<(), Refused> {
+    match found.min(limit as usize) > SCAN_KEYS_MAX {
+        true => Err(Refused::ScanTooLong),
+        false => Ok(()),
+    }
+}
+
 /// A key as the user knows it, without prefix.
 pub fn check_key(key: &[u8]) -> Result<(), Refused> {
     Ok(tinykv_keys::check_key(key)?)
@@ -186,6 +203,18 @@ mod tests {
             sentence(check_value(&vec![0; (8 << 20) + 1])),
             "the value has 8388609 bytes, 8388608 are allowed"
         );
+    }
+
+    #[test]
+    fn a_scan_is_whole_or_refused() {
+        let counts = [0, 10_241, SCAN_KEYS_MAX, SCAN_KEYS_MAX + 1, 1 << 30];
+        for (limit, stored) in counts.into_iter().flat_map(|a| counts.map(|b| (a, b))) {
+            let found = stored.min(scan_keys_max(limit as u32));
+            match check_scan(limit as u32, found) {
+                Ok(()) => assert_eq!(found, stored.min(limit)),
+                Err(_) => assert!(stored.min(limit) > SCAN_KEYS_MAX),
+            }
+        }
     }
 
     #[test]

@@ -107,7 +107,10 @@ pub async fn decide_raw(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Deci
 }
 
 /// Returns a connection to the leader of a key's region, and the context of requests to it.
-async fn leader(cluster: &Cluster, key: &str) -> (TikvClient<Channel>, Option<kvrpcpb::Context>) {
+pub async fn leader(
+    cluster: &Cluster,
+    key: &str,
+) -> (TikvClient<Channel>, Option<kvrpcpb::Context>) {
     let placement = Link::new(&cluster.placements(), PATIENCE);
     let request = pdpb::GetRegionRequest {
         region_key: Bytes::from(memcomparable::encode(key.as_bytes())),

@@ -219,6 +219,8 @@ pub enum Mutant {
     LeavingMemberRefused,
     /// The only voter of placement hands over, because it is to leave, before its successor votes.
     LeftWithoutSuccessor,
+    /// A commit whose outcome is unknown is answered with a plain region error.
+    CommitDoubtHidden,
 }
 
 impl Mutant {
@@ -319,6 +321,7 @@ impl Mutant {
         Mutant::RemovedMemberForgotten,
         Mutant::LeavingMemberRefused,
         Mutant::LeftWithoutSuccessor,
+        Mutant::CommitDoubtHidden,
     ];
 
     /// The mutant of this name, in whichever case.
@@ -416,6 +419,7 @@ impl Mutant {
             Mutant::RemovedMemberForgotten
             | Mutant::LeavingMemberRefused
             | Mutant::LeftWithoutSuccessor => "R11",
+            Mutant::CommitDoubtHidden => "K1, K8",
         }
     }
 }

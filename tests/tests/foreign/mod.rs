@@ -12,6 +12,8 @@ mod resp;
 mod resp_load;
 #[cfg(feature = "tikv-client")]
 mod tikv_changes;
+#[cfg(feature = "tikv-client")]
+mod tikv_errors;
 mod tikv_python;
 #[cfg(feature = "tikv-client")]
 mod tikv_rust;

@@ -143,6 +143,17 @@ async fn a_reader_cannot_end_the_transaction_of_another_user() {
     secured
         .refused("--user reader txn put a/1 2", "lacks write")
         .await;
+    // Without any grant the client cannot even ask what became of its transaction.
+    for line in [
+        "txn put b/1 2",
+        "txn put a/1 2 b/1 2",
+        "txn gc --hold test --for 1h",
+    ] {
+        let output = secured.ctl(&format!("--user reader {line}")).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        let is_plain = !error.contains("unknown") && !error.contains("route");
+        assert!(error.contains("lacks") && is_plain, "{line}: {error}");
+    }
     secured
         .refused(
             "--user writer txn --keyspace DEFAULT put a/1 2",

@@ -131,3 +131,23 @@ fn a_commit_that_gives_way_to_a_lock_is_ended_before_it_runs_again() {
         }
     }
 }
+
+#[test]
+fn a_refusal_is_definite_unless_an_earlier_attempt_may_have_committed() {
+    let step_after = |is_conclusive, is_repeated| {
+        let mut story = Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO));
+        story.is_conclusive = is_conclusive;
+        let message = "no grant".to_owned();
+        let reason = Reason::Refused { message };
+        let mut commit = Commit::default();
+        commit.on_tried_at_once();
+        if is_repeated {
+            commit.on_settled();
+        }
+        commit.on_failure(Error::DefinitelyNot { reason, story }.into());
+        commit.step()
+    };
+    assert!(matches!(step_after(true, false), Step::Failed(error) if !error.is_undetermined()));
+    assert!(matches!(step_after(false, false), Step::Ask));
+    assert!(matches!(step_after(true, true), Step::Ask));
+}

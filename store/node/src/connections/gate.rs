@@ -64,7 +64,7 @@ impl Service<Request<Body>> for Gate {
             // A stranger stays silent, so it is the first to lose its place.
             if session.check_known().is_ok() && !origin.place.allows(path) {
                 origin.place.connections.refused.inc();
-                return Ok(Status::unavailable("too many connections").into_http());
+                return Ok(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
             }
             if let Some(memory) = short.filter(|_| Purpose::of(path) == Purpose::Client) {
                 Box::pin(memory.settled(UNREAD_TIME_MAX)).await;

@@ -1,14 +1,14 @@
 //! A call on the wire: a request, what is done for it, and the response that answers it.
 //!
-//! Each request is decoded, planned, carried out and answered in one place, its [`Call::carry_out`]. What can
-//! go wrong on the way is told by [`Calls::respond`], in the two fields that every response has for it.
+//! Each request is decoded, planned, carried out and answered in one place, its [`Call::carry_out`]. If that
+//! fails, [`Calls::respond`] builds the response from the failure, as `error_fields` describes.
 
 use std::future::Future;
 use std::time::Duration;
 
 use tinykv_keys::Asker;
 use tinykv_proto::kvrpcpb::{self as pb, Context};
-use tinykv_proto::{backup, errorpb, store};
+use tinykv_proto::{backup, store};
 use tinykv_raft::GroupId;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -184,75 +184,6 @@ messages!(
     store::RawLockingRequest => RawLockingResponse,
 );
 
-macro_rules! told_by_text {
-    ($($package:ident::$response:ident),* $(,)?) => {
-        $(impl From<Told> for $package::$response {
-            fn from(Told { region_error, text }: Told) -> Self {
-                let mut response = $package::$response::default();
-                (response.region_error, response.error) = (region_error, text);
-                response
-            }
-        })*
-    };
-}
-
-told_by_text!(
-    backup::ExportRegionResponse,
-    backup::RestoreFileResponse,
-    pb::RawGetResponse,
-    pb::RawPutResponse,
-    pb::RawBatchPutResponse,
-    pb::RawDeleteResponse,
-    pb::RawBatchDeleteResponse,
-    pb::RawDeleteRangeResponse,
-    pb::DeleteRangeResponse,
-    pb::UnsafeDestroyRangeResponse,
-    pb::RawGetKeyTtlResponse,
-    pb::RawCasResponse,
-    pb::RawChecksumResponse,
-    store::RawCountResponse,
-    store::RawIncrementResponse,
-    store::RawAppendResponse,
-    store::RawPutIfResponse,
-    store::RawRemoveResponse,
-    store::RawExpireResponse,
-    store::RawGetExpiryResponse,
-    store::RawTransactResponse,
-    store::RawWriteResponse,
-    store::RawLockingResponse,
-);
-
-/// Responses without a text: one of their pairs carries it.
-macro_rules! told_by_a_pair {
-    ($($package:ident::$response:ident.$pairs:ident),* $(,)?) => {
-        $(impl From<Told> for $package::$response {
-            fn from(Told { region_error, text }: Told) -> Self {
-                let mut response = $package::$response::default();
-                response.region_error = region_error;
-                response.$pairs.extend(refusal(text));
-                response
-            }
-        })*
-    };
-}
-
-told_by_a_pair!(
-    pb::RawBatchGetResponse.pairs,
-    pb::RawScanResponse.kvs,
-    pb::RawBatchScanResponse.kvs,
-);
-
-fn refusal(text: String) -> Option<pb::KvPair> {
-    let error = pb::KeyError {
-        abort: text,
-        ..pb::KeyError::default()
-    };
-    (!error.abort.is_empty()).then(|| pb::KvPair {
-        error: Some(error),
-        ..pb::KvPair::default()
-    })
-}
-
 /// Requests about the keys of transactions, which are routed by their encoding.
 macro_rules! routed_by_encoding {
     ($package:ident: $($request:ident => $response:ident),* $(,)?) => {
@@ -278,28 +209,10 @@ routed_by_encoding!(backup:
 routed_by_encoding!(pb:
     DeleteRangeRequest => DeleteRangeResponse,
     UnsafeDestroyRangeRequest => UnsafeDestroyRangeResponse,
-);
-
-/// Requests of transactions whose responses have a `KeyError`. Clients heed that first, so a region error stands
-/// alone.
-macro_rules! transactional {
-    ($($request:ident => $response:ident),* $(,)?) => {
-        routed_by_encoding!(pb: $($request => $response),*);
-
-        $(impl From<Told> for pb::$response {
-            fn from(told: Told) -> Self {
-                let mut response = pb::$response::default();
-                (response.error, response.region_error) = refused(told);
-                response
-            }
-        })*
-    };
-}
-
-transactional!(
     GetRequest => GetResponse,
     BatchGetRequest => BatchGetResponse,
     ScanRequest => ScanResponse,
+    PrewriteRequest => PrewriteResponse,
     CommitRequest => CommitResponse,
     BatchRollbackRequest => BatchRollbackResponse,
     TxnHeartBeatRequest => TxnHeartBeatResponse,
@@ -308,41 +221,6 @@ transactional!(
     CheckSecondaryLocksRequest => CheckSecondaryLocksResponse,
     ScanLockRequest => ScanLockResponse,
     ResolveLockRequest => ResolveLockResponse,
-);
-
-/// The same for those whose responses have a list of errors.
-macro_rules! told_in_a_list {
-    ($($request:ident => $response:ident),* $(,)?) => {
-        routed_by_encoding!(pb: $($request => $response),*);
-
-        $(impl From<Told> for pb::$response {
-            fn from(told: Told) -> Self {
-                let mut response = pb::$response::default();
-                let (error, region_error) = refused(told);
-                response.errors.extend(error);
-                response.region_error = region_error;
-                response
-            }
-        })*
-    };
-}
-
-told_in_a_list!(
-    PrewriteRequest => PrewriteResponse,
     PessimisticLockRequest => PessimisticLockResponse,
     PessimisticRollbackRequest => PessimisticRollbackResponse,
 );
-
-/// What the client shows to its user, or a region error that it acts on.
-fn refused(Told { region_error, text }: Told) -> (Option<pb::KeyError>, Option<errorpb::Error>) {
-    match text.is_empty() {
-        true => (None, region_error),
-        false => {
-            let error = pb::KeyError {
-                abort: text,
-                ..pb::KeyError::default()
-            };
-            (Some(error), None)
-        }
-    }
-}

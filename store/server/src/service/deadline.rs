@@ -10,23 +10,30 @@ const TIME_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest time a request may take, whatever its asker says.
 const TIME_MAX: Duration = Duration::from_secs(600);
 
+/// Longest time that is kept for the answer to reach the client.
+const MARGIN_MAX: Duration = Duration::from_millis(25);
+
+/// The same for a request that has only gRPC's timeout, as those of client-rust. That client retries after
+/// its timeout and reports the last error, so a late "undetermined" would end as a definite failure.
+const MARGIN_OF_TIMEOUT_MAX: Duration = Duration::from_millis(250);
+
 /// The header in which gRPC carries the time the asker waits.
 const HEADER: &str = "grpc-timeout";
 
 /// How long the asker waits, less what the answer needs to get there: an answer that says
 /// "undetermined" in time is better than silence.
 pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duration {
-    let told = metadata
+    let timeout = metadata
         .get(HEADER)
         .and_then(|value| parse(value.to_str().ok()?));
-    let execution = (max_execution_ms > 0).then(|| Duration::from_millis(max_execution_ms));
-    let time = match (told, execution) {
-        (Some(told), Some(execution)) => told.min(execution),
-        (Some(time), None) | (None, Some(time)) => time,
-        (None, None) => TIME_DEFAULT,
+    let execution = Duration::from_millis(max_execution_ms);
+    let (time, margin_max) = match (timeout, max_execution_ms) {
+        (Some(timeout), 0) => (timeout, MARGIN_OF_TIMEOUT_MAX),
+        (Some(timeout), _) => (timeout.min(execution), MARGIN_MAX),
+        (None, 0) => (TIME_DEFAULT, MARGIN_MAX),
+        (None, _) => (execution, MARGIN_MAX),
     };
-    let way_back = (time / 10).min(Duration::from_millis(25));
-    time.min(TIME_MAX) - way_back.min(TIME_MAX)
+    time.min(TIME_MAX) - (time / 10).min(margin_max)
 }
 
 /// Up to eight digits and a unit, as the gRPC specification says.
@@ -63,11 +70,11 @@ mod tests {
     #[test]
     fn the_shorter_of_what_is_told_less_the_way_back() {
         assert_eq!(wait(None, 0), 9_975);
-        assert_eq!(wait(Some("2S"), 0), 1_975);
+        assert_eq!(wait(Some("2S"), 0), 1_800);
         assert_eq!(wait(Some("100m"), 0), 90);
         assert_eq!(wait(Some("2S"), 1_000), 975);
         assert_eq!(wait(None, 20_000), 19_975);
-        assert_eq!(wait(Some("99999999H"), 0), 599_975);
+        assert_eq!(wait(Some("99999999H"), 0), 599_750);
         assert_eq!(wait(Some("0n"), 0), 0);
     }
 

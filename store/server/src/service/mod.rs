@@ -15,6 +15,7 @@ mod call;
 pub(crate) mod check;
 pub mod convert;
 mod deadline;
+mod error_fields;
 mod figures;
 mod load;
 mod raw;

@@ -158,7 +158,7 @@ impl Calls {
         };
         let operation = plan::within_limit(operation)?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
-        match repeatable(written.await)? {
+        match written.await? {
             Reply::Destroyed(rest) => Ok(rest),
             _ => unreachable!("a range that was removed is answered by where it goes on"),
         }
@@ -174,9 +174,13 @@ impl Calls {
         let waits = &self.shared.lock_waits;
         let may_release = !waits.is_empty() && command.may_release();
         let keys = may_release.then(|| command.keys().cloned().collect::<Vec<_>>());
+        let commits = matches!(command, Command::Commit { .. });
         let operation = plan::within_limit(Operation::Percolator(command))?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
-        let outcome = outcome(written.await)?;
+        let outcome = match commits {
+            true => outcome(written.await)?,
+            false => outcome(ask_for_retry(written.await))?,
+        };
         waits.on_released(keys.iter().flatten());
         Ok(outcome)
     }
@@ -210,7 +214,10 @@ impl Calls {
                 entered: None,
             },
         );
-        outcome(written.await)
+        match planted(Mutant::CommitDoubtHidden) {
+            false => outcome(written.await),
+            true => outcome(ask_for_retry(written.await)),
+        }
     }
 
     /// The outcome of a command that often has nothing to change: it is answered from a read then.
@@ -279,17 +286,19 @@ impl Calls {
 
 /// What became of a command.
 fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
-    match repeatable(written)? {
+    match written? {
         Reply::Percolated(outcome) => Ok(outcome),
         Reply::Unreadable(error) => Err(Failed::Broken(error.to_string())),
         _ => unreachable!("such a command is answered by its outcome"),
     }
 }
 
-/// What became of a command that may arrive again: then it gets the first answer.
-fn repeatable(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
+/// Replaces an unknown outcome by an error after which clients send the command again.
+///
+/// A client that runs out of attempts reports a definite failure, so the command must not be one that commits
+/// its client's transaction.
+fn ask_for_retry(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
     match written {
-        // Clients ask again after this error, and not after one that names the doubt.
         Err(Failed::Region(RegionError::Undetermined { .. })) => {
             Err(Failed::Region(RegionError::StaleCommand))
         }

@@ -70,11 +70,11 @@ impl Call for pb::ScanRequest {
             true => (self.end_key, self.start_key, Order::Reverse),
         };
         let range = KeyRange { lower, upper };
-        let keys_max = usize::try_from(self.limit).unwrap_or(usize::MAX);
-        let keys_max = keys_max.min(limits::SCAN_KEYS_MAX);
-        let shown = calls.see_range(&to, reader, range, order, keys_max);
+        let keys_max = limits::scan_keys_max(self.limit);
+        let shown = calls.see_range(&to, reader, range, order, keys_max).await?;
+        limits::check_scan(self.limit, shown.len())?;
         Ok(pb::ScanResponse {
-            pairs: pairs(shown.await?, self.key_only),
+            pairs: pairs(shown, self.key_only),
             ..pb::ScanResponse::default()
         })
     }

@@ -19,8 +19,9 @@ use crate::limits::{self, Refused};
 use crate::lock_waits::{LockWait, Turn};
 use crate::versions::{KeyRange, Shown};
 
-/// How long a request waits for a locked key if its client does not say.
-const WAIT_DEFAULT: Duration = Duration::from_secs(1);
+/// Longest wait for a locked key, as in TiKV. Clients remove the lock of a dead transaction only after the store
+/// has answered, and ask again if they want to wait longer.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Less is not worth waiting.
 const WAIT_MIN: Duration = Duration::from_millis(2);
@@ -136,8 +137,8 @@ impl Call for pb::PessimisticLockRequest {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let patience = match self.wait_timeout {
             ..0 => Duration::ZERO,
-            0 => WAIT_DEFAULT,
-            ms => Duration::from_millis(ms.unsigned_abs()),
+            0 => WAIT_MAX,
+            ms => Duration::from_millis(ms.unsigned_abs()).min(WAIT_MAX),
         };
         let lock = lock_keys(&self)?;
         let is_forced = self.wake_up_mode() == pb::PessimisticLockWakeUpMode::WakeUpModeForceLock;

@@ -56,12 +56,13 @@ impl Call for pb::RawScanRequest {
             start: self.start_key,
             end: self.end_key,
             order: order(self.reverse),
-            keys_max: keys_max(self.limit),
+            keys_max: limits::scan_keys_max(self.limit),
             values: values(self.key_only),
             bytes_max: (self.bytes_max > 0).then_some(self.bytes_max as usize),
             with_ttls: self.with_ttls,
         };
         let scanned = calls.scan(&to, scanning).await?;
+        limits::check_scan(self.limit, scanned.pairs.len())?;
         Ok(pb::RawScanResponse {
             region_error: None,
             kvs: pairs(scanned.pairs),
@@ -83,12 +84,13 @@ impl Call for pb::RawBatchScanRequest {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let each = Each {
             order: order(self.reverse),
-            keys_max: keys_max(self.each_limit),
+            keys_max: limits::scan_keys_max(self.each_limit),
             values: values(self.key_only),
         };
         let found = calls
             .batch_scan(&to, &bounded(&self.ranges, each.order), each)
             .await?;
+        limits::check_scan(self.each_limit, found.len())?;
         Ok(pb::RawBatchScanResponse {
             region_error: None,
             kvs: pairs(found),
@@ -254,10 +256,6 @@ fn values(key_only: bool) -> Values {
         false => Values::Included,
         true => Values::LeftOut,
     }
-}
-
-fn keys_max(limit: u32) -> usize {
-    (limit as usize).min(limits::SCAN_KEYS_MAX)
 }
 
 /// The ranges of a batch scan: one without an end goes up to the start of the next, as in TiKV, if that

@@ -137,6 +137,7 @@ async fn transactions_are_seen_as_a_whole_and_their_leftovers_resolved() {
             running.get("k1").await.as_deref(),
             Some("raw data is apart")
         );
+        endless_wait(&running).await;
         running.end().await;
         setting.end().await;
     })
@@ -282,4 +283,27 @@ async fn refusals(running: &Running) {
     let error = answer.expect("answered").into_inner().error;
     let told = error.expect("refused").abort;
     assert!(told.contains("does not serve"), "{told}");
+}
+
+/// The store answers although the client would wait for ever.
+async fn endless_wait(running: &Running) {
+    assert_eq!(running.prewrite(80, &[("k7", "v")]).await, []);
+    let request = pb::PessimisticLockRequest {
+        context: running.encoded_context(b"k").map(|context| pb::Context {
+            max_execution_duration_ms: u64::MAX,
+            ..context
+        }),
+        mutations: vec![pb::Mutation {
+            key: key("k7"),
+            ..pb::Mutation::default()
+        }],
+        primary_lock: key("k7"),
+        start_version: timestamp(81),
+        for_update_ts: timestamp(81),
+        wait_timeout: i64::MAX,
+        ..pb::PessimisticLockRequest::default()
+    };
+    let answer = running.client.clone().kv_pessimistic_lock(request).await;
+    let errors = answer.expect("answered").into_inner().errors;
+    assert!(errors[0].locked.is_some(), "{errors:?}");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 
-use super::net::GaveUp;
+use super::net::{GaveUp, Miss};
 use super::teller::{ABSENT, Plan, TRIES_MAX, Teller};
 use tinykv_isolation::history::{Action, Fate, Write};
 
@@ -33,9 +33,10 @@ impl Teller {
             try_one_pc: true,
             ..self.prewrite(plan, &plan.writes)
         };
-        if self.net.chance(2) {
-            self.abandon(&plan.writes[0].key, request.clone()).await?;
-        }
+        let refused_until = match self.net.chance(2) {
+            true => self.abandon(&plan.writes[0].key, request.clone()).await?,
+            false => 0,
+        };
         let commit = self
             .lock(&plan.writes[0].key, request.clone())
             .await?
@@ -43,6 +44,10 @@ impl Teller {
         if commit == 0 {
             return Err(GaveUp);
         }
+        assert!(
+            commit > refused_until,
+            "K8: a commit that was answered with an error took effect at {commit}"
+        );
         self.history.probe("transaction_in_one_phase");
         let fate = Fate::Committed(commit);
         self.history
@@ -54,10 +59,16 @@ impl Teller {
     }
 
     /// Gives a commit up while its command is on its way, and reads the key: the read has to wait for its fate.
-    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<(), GaveUp> {
+    ///
+    /// Returns the version of the read if the commit was refused, and otherwise 0.
+    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<u64, GaveUp> {
         let version = self.net.timestamp().await;
-        let _the_audit_finds_out = self.net.call_once(key, request, Some(1)).await;
-        self.read(key, version).await.map(drop)
+        let answer = self.net.call_once(key, request, Some(1)).await;
+        self.read(key, version).await?;
+        Ok(match answer {
+            Err(Miss::Refused) => version,
+            Ok(_) | Err(Miss::Unknown) => 0,
+        })
     }
 
     /// Sends a one-phase commit again, as a client does that lost the answer: it gets the same timestamp.

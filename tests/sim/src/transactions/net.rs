@@ -55,12 +55,23 @@ struct State {
     now: Duration,
     /// Numbers the calls.
     last: u64,
+    /// Counts the requests that will arrive a second time.
+    late_copies: u64,
     is_closing: bool,
 }
 
 /// A call has failed for good, or nobody knows whether it has.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GaveUp;
+
+/// Why a single attempt brought no response, as one of TiKV's clients sees it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Miss {
+    /// The request has no effect. These clients conclude that from every region error but one.
+    Refused,
+    /// The request, or a late copy of it, may take effect.
+    Unknown,
+}
 
 impl Net {
     pub(super) fn new(index: usize, random: Prng) -> Net {
@@ -70,6 +81,7 @@ impl Net {
             random,
             now: Duration::ZERO,
             last: 0,
+            late_copies: 0,
             is_closing: false,
         };
         let state = Mutex::new(state);
@@ -235,14 +247,19 @@ impl Net {
         key: &str,
         request: R,
         limit_ms: Option<u64>,
-    ) -> Result<R::Response, GaveUp> {
+    ) -> Result<R::Response, Miss> {
         let (now, point) = (self.now(), Point::At(key.to_owned().into()));
         let mut call = Call::new(Access::Read, point, now, DEADLINE, 0);
         let Step::Send(target) = call.next(&self.state().routes[0], now) else {
-            return Err(GaveUp);
+            return Err(Miss::Refused);
         };
+        let copies = self.state().late_copies;
         let answer = self.send(&target, request, limit_ms).await;
-        answer.map_err(|_| GaveUp)
+        answer.map_err(|failure| match failure {
+            Failure::Undetermined { .. } => Miss::Unknown,
+            _ if !failure.is_answer() || self.state().late_copies > copies => Miss::Unknown,
+            _ => Miss::Refused,
+        })
     }
 
     /// The same as `call` for a call of a store.
@@ -319,6 +336,7 @@ impl Net {
     fn send_late(self: &Arc<Net>, to: StoreId, mut packet: Packet) {
         let net = Arc::clone(self);
         packet.mark = self.mark();
+        self.state().late_copies += 1;
         self.spawn(async move {
             let delay = Duration::from_millis(net.below(LATE_MS_MAX));
             net.sleep(delay).await;
