@@ -25,6 +25,11 @@ groups:
         expr: tinykv_disk_is_low == 1
         annotations:
           summary: "the disk of {{ $labels.instance }} is nearly full: it refuses writes"
+      - alert: TinykvDiskStalled
+        expr: tinykv_disk_is_stalled == 1
+        for: 1m
+        annotations:
+          summary: "the disk of {{ $labels.instance }} hangs or crawls: other processes lead in its place"
       - alert: TinykvInboxDrops
         expr: rate(tinykv_inbox_dropped_total[1m]) > 10
         for: 2m

@@ -112,15 +112,15 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> (StoreState, bool) {
-        let is_full = |view: &ClusterView| {
+        let cannot_write = |view: &ClusterView| {
             let known = view.stores.get(&store);
-            known.is_some_and(|known| known.stats.is_out_of_space)
+            known.is_some_and(|known| known.stats.cannot_write())
         };
         let before = self.view.store_state(store, settings, now);
-        let was_full = is_full(&self.view);
+        let could_not_write = cannot_write(&self.view);
         self.view.on_store_heartbeat(store, stats, settings, now);
         let after = self.view.store_state(store, settings, now);
-        self.replan |= before != after || was_full != is_full(&self.view);
+        self.replan |= before != after || could_not_write != cannot_write(&self.view);
         (after, before != after)
     }
 

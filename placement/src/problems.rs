@@ -3,6 +3,9 @@
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
+/// A shorter stall may be a single slow write: a store needs five seconds to trust its disk again.
+const STALL_REPORTED_MS: u64 = 8_000;
+
 /// Something that makes a cluster unhealthy.
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
@@ -93,6 +96,14 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
             text,
             "simulate add-store",
         ));
+    }
+    // A silent store's report is out of date, and a full disk stalls, too.
+    if let Some(ms @ STALL_REPORTED_MS..) = status.stalled_ms.filter(|_| problems.is_empty()) {
+        let text = format!(
+            "the disk of store {id} ({address}) has been stalled for {} s: check the disk, and replace the store if it stays so",
+            ms / 1000
+        );
+        problems.push(Problem::new(format!("stalled {id}"), text, "doctor"));
     }
     if !status.unreachable_from.is_empty() {
         let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();

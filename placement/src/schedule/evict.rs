@@ -1,6 +1,6 @@
 //! Leaders leave the stores that are to lead nothing: before maintenance, or while a machine is
-//! slow. They also leave a store whose disk has no room for writes, for its regions can take none; where no
-//! other store has room either, they stay.
+//! slow. They also leave a store whose disk is stalled or has no room for writes, because its regions can take
+//! none. They stay if the other stores are in the same state.
 //!
 //! Each region led from such a store gets another leader: the voter that is caught up, on the store
 //! that leads the fewest regions. Whoever wins an election there later hands over again. Peers stay
@@ -43,7 +43,7 @@ pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
 
 fn must_lead_nothing(view: &ClusterView, store: StoreId) -> bool {
     let known = view.stores.get(&store);
-    view.evicted.contains(&store) || known.is_some_and(|known| known.stats.is_out_of_space)
+    view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
 }
 
 /// What keeps regions led from the store, a sentence each; the first few.
@@ -99,10 +99,13 @@ impl<'a> Evictor<'a> {
     }
 
     fn facts(&self, from: StoreId) -> Vec<Fact> {
-        match self.cluster.view.evicted.contains(&from) {
-            true => Fact::list([("from store", from.0)]),
-            false => Fact::list([("out of space: store", from.0)]),
-        }
+        let view = self.cluster.view;
+        let name = match view.stores.get(&from) {
+            _ if view.evicted.contains(&from) => "from store",
+            Some(known) if known.stats.is_out_of_space => "out of space: store",
+            _ => "stalled: store",
+        };
+        Fact::list([(name, from.0)])
     }
 
     /// The store that should lead next, with what it leads, and those that should not.

@@ -53,7 +53,7 @@ impl Rule {
         (Rule::OfflineReplica, "empties stores that are drained"),
         (
             Rule::EvictLeaders,
-            "moves leaders off evicted or full stores",
+            "moves leaders off evicted, full or stalled stores",
         ),
         (Rule::BadIsolation, "keeps replicas apart by labels"),
         (Rule::Scatter, "spreads regions on request"),
@@ -195,6 +195,8 @@ pub enum Why {
     NotSteady,
     /// Its peer of the region is not caught up, or does not vote.
     NotCurrent,
+    /// Its disk hangs or crawls.
+    Stalled,
     /// It is to lead nothing.
     Evicted,
     /// A replica there would be too close to others.
@@ -244,6 +246,7 @@ impl fmt::Display for Why {
             }
             Why::NotSteady => f.write_str("not heard long enough"),
             Why::NotCurrent => f.write_str("its peer is no voter that is caught up"),
+            Why::Stalled => f.write_str("its disk is stalled"),
             Why::Evicted => f.write_str("is to lead nothing"),
             Why::Isolation => f.write_str("too close to other replicas"),
             Why::Needed => f.write_str("its peer is needed"),

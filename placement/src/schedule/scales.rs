@@ -90,6 +90,8 @@ impl<'a> Additions<'a> {
 pub(super) fn why_occupied(stats: &StoreStats) -> Option<Why> {
     if stats.is_out_of_space {
         Some(Why::NoSpace)
+    } else if stats.stalled_ms.is_some() {
+        Some(Why::Stalled)
     } else if stats.is_busy || stats.is_stopping {
         Some(Why::Busy)
     } else {

@@ -263,6 +263,7 @@ fn list_stores(
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),
                 is_out_of_space: store.stats.is_out_of_space,
+                stalled_ms: store.stats.stalled_ms,
                 cluster_version_max: readiness.of_store(*id).map_or(0, |it| it.known),
             }
         })

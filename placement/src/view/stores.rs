@@ -73,6 +73,8 @@ pub struct StoreStats {
     pub is_busy: bool,
     /// Its disk has no room for writes.
     pub is_out_of_space: bool,
+    /// For how long its disk has been stalled, in milliseconds: it takes no leaders and no peers.
+    pub stalled_ms: Option<u64>,
     /// It is going down in order: it takes no leaders and no peers.
     pub is_stopping: bool,
     /// Regions whose replica there is damaged and must be replaced (D6).
@@ -85,6 +87,13 @@ pub struct StoreStats {
     pub splits: SplitThresholds,
     /// Stores that it has peers with and cannot reach.
     pub unreached: Vec<Unreached>,
+}
+
+impl StoreStats {
+    /// Returns whether the disk is full or stalled.
+    pub fn cannot_write(&self) -> bool {
+        self.is_out_of_space || self.stalled_ms.is_some()
+    }
 }
 
 /// From where on a store splits a region by itself; 0: never for that reason, or not told.

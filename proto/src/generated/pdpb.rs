@@ -708,6 +708,9 @@ pub struct StoreHeartbeatRequest {
     /// Transactional keys are being read as they were at this time, in milliseconds. Present only if that is long ago.
     #[prost(uint64, optional, tag = "1011")]
     pub read_from_ms: ::core::option::Option<u64>,
+    /// Its disk has been stalled for this many milliseconds, so it should lead nothing. Absent if it is not.
+    #[prost(uint64, optional, tag = "1012")]
+    pub stalled_ms: ::core::option::Option<u64>,
 }
 /// A store that another one cannot reach.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -728,6 +728,9 @@ pub struct StoreStatus {
     /// When its disk is full at the rate of the last hour; absent if that is not within 30 days.
     #[prost(uint64, optional, tag = "16")]
     pub full_in_ms: ::core::option::Option<u64>,
+    /// Its disk has been stalled for this many milliseconds. Absent if it is not.
+    #[prost(uint64, optional, tag = "17")]
+    pub stalled_ms: ::core::option::Option<u64>,
 }
 /// A region.
 #[derive(Clone, PartialEq, ::prost::Message)]

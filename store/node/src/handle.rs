@@ -260,6 +260,15 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.shards.of(group).push_notice(forget);
     }
 
+    /// Returns for how long the disk has been stalled, if it is. The process then leads only where no other can.
+    pub fn stalled_for(&self) -> Option<Duration> {
+        let (now, shards) = (self.inner.env.now(), self.inner.shards.health());
+        shards
+            .iter()
+            .filter_map(|it| it.stalled_since.age(now))
+            .max()
+    }
+
     /// The peers that live here and the epochs they are at; `None` after the node's end.
     pub async fn presence(&self) -> Option<Presence> {
         let mut all = Presence::default();

@@ -71,6 +71,7 @@ mod jobs;
 mod maintenance;
 
 mod reserve;
+mod shard_health;
 mod shard_map;
 mod shard_thread;
 mod shards;

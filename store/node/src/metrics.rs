@@ -157,6 +157,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
                 figures.log_queue_bytes as u64,
             ),
             (
+                "disk_is_stalled",
+                "Whether the disk hangs, or is much slower than those of other processes.",
+                u64::from(self.node.stalled_for().is_some()),
+            ),
+            (
                 "disk_is_low",
                 "1 if the disk is nearly full",
                 u64::from(self.node.disk_is_low()),

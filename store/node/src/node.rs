@@ -24,7 +24,7 @@ use crate::jobs::Jobs;
 use crate::maintenance::{Maintenance, MaintenanceParts};
 use crate::metrics::NodeMetrics;
 use crate::options::NodeOptions;
-use crate::pool::Pool;
+use crate::pool::{Pool, PoolWatch};
 use crate::shard_thread::{HibernationCount, ShardThread};
 use crate::shards::Shards;
 use crate::spare_segment::SpareSegment;
@@ -374,6 +374,7 @@ impl<S: StateMachine> Common<S> {
                 },
                 fatal_errors: self.fatal_errors.clone(),
                 metrics: self.metrics.clone(),
+                pool_watch: PoolWatch::default(),
                 hibernating: HibernationCount::new(&self.hibernating),
                 damaged: BTreeSet::new(),
             };

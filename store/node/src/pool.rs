@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tinykv_lsm::Changes;
@@ -16,6 +17,9 @@ const ASKED_MAX: usize = 1024;
 
 /// Jobs in the queue above which hints are dropped.
 const HINTS_MAX: usize = 64;
+
+/// The pool is stuck when jobs wait and none has begun for this time.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce() + Send>;
 type PatientJob = Box<dyn FnMut() -> Turn + Send>;
@@ -48,12 +52,32 @@ struct Queue {
     jobs: VecDeque<Job>,
     /// What waits for its next turn. A group has one such job at a time.
     patient: Vec<PatientJob>,
+    /// Jobs that have left the queue.
+    begun: u64,
     closed: bool,
 }
 
 /// The pool is closed: the process goes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolClosed;
+
+/// Notices that all threads of a pool hang.
+#[derive(Debug, Default)]
+pub(crate) struct PoolWatch {
+    /// Since when jobs have waited, and how many had begun then.
+    waiting: Option<(Duration, u64)>,
+}
+
+impl PoolWatch {
+    /// Looks at the pool, and returns whether it is stuck.
+    pub(crate) fn is_stuck(&mut self, pool: &Pool, now: Duration) -> bool {
+        let queue = pool.shared.queue.lock();
+        let unchanged = self.waiting.filter(|(_, begun)| *begun == queue.begun);
+        self.waiting = (!queue.jobs.is_empty()).then(|| unchanged.unwrap_or((now, queue.begun)));
+        self.waiting
+            .is_some_and(|(since, _)| now >= since + STUCK_AFTER)
+    }
+}
 
 impl Pool {
     /// A pool of so many threads, which end with the node. Who waits for `changes` hears of jobs that
@@ -165,6 +189,7 @@ impl Pool {
             let mut queue = self.shared.queue.lock();
             let job = loop {
                 if let Some(job) = queue.jobs.pop_front() {
+                    queue.begun += 1;
                     break job;
                 }
                 if queue.closed {

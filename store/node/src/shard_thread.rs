@@ -19,6 +19,8 @@ use crate::inbox::{Inbox, Item};
 use crate::jobs::Jobs;
 use crate::metrics::NodeMetrics;
 use crate::node::Hooks;
+use crate::pool::PoolWatch;
+use crate::shard_health::ShardHealth;
 use crate::shard_map::ShardMap;
 use crate::shards::Shards;
 use crate::transport::Transport;
@@ -44,6 +46,7 @@ pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) transport: Transport,
     pub(crate) wal: Arc<WalQueue>,
     pub(crate) jobs: Jobs<S>,
+    pub(crate) pool_watch: PoolWatch,
     pub(crate) fatal_errors: FatalErrors,
     pub(crate) metrics: NodeMetrics,
     pub(crate) hibernating: HibernationCount,
@@ -119,6 +122,9 @@ impl<S: StateMachine> ShardThread<S> {
                 ticked = now;
                 self.inbox.release();
                 events.push(Event::Tick);
+                if self.pool_watch.is_stuck(&self.jobs.pool, now) {
+                    events.push(Event::PoolStuck);
+                }
                 if self.number == 0 {
                     self.transport.tick();
                 }
@@ -130,14 +136,36 @@ impl<S: StateMachine> ShardThread<S> {
                 .iter()
                 .for_each(|event| self.directory.timeline().on_event(event, now));
             self.shard.set_observe_writes(self.hooks.wants_writes());
+            self.health().running_since.set(Some(now));
             let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
             let effects = self.shard.run_once(&mut events, now, &reader);
             if self.carry_out(effects).is_err() {
                 return;
             }
+            self.health().running_since.set(None);
+            self.publish_stall(now);
             let taken = self.env.now().saturating_sub(now);
             self.metrics.shard_run_seconds.observe(taken.as_secs_f64());
         }
+    }
+
+    fn health(&self) -> &ShardHealth {
+        &self.shards.health()[self.number]
+    }
+
+    fn publish_stall(&self, now: Duration) {
+        let (published, since) = (&self.health().stalled_since, self.shard.stalled_since());
+        match (published.age(now), since) {
+            (None, Some(_)) => tracing::warn!(
+                shard = self.number,
+                "the disk is stalled: leaderships move to other processes"
+            ),
+            (Some(lasted), None) => {
+                tracing::info!(shard = self.number, ?lasted, "the disk has recovered");
+            }
+            _ => return,
+        }
+        published.set(since);
     }
 
     fn carry_out(&mut self, effects: Effects<S::Reply>) -> Result<(), Stopped> {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, PeerMessage, StateMachine, StoreId};
 
 use crate::inbox::Inbox;
+use crate::shard_health::ShardHealth;
 use crate::shard_map::ShardMap;
 use crate::throttle::Throttle;
 use crate::transport::Sink;
@@ -15,6 +17,8 @@ use crate::wal_thread::Notice;
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {
     inboxes: Vec<Arc<Inbox<S>>>,
+    /// In the same order.
+    health: Vec<ShardHealth>,
     shard_map: Arc<ShardMap>,
     throttle: Arc<Throttle>,
 }
@@ -24,6 +28,7 @@ impl<S: StateMachine> Shards<S> {
         assert!(count > 0, "a process has at least one shard");
         Shards {
             inboxes: (0..count).map(|_| Arc::new(Inbox::new())).collect(),
+            health: (0..count).map(|_| ShardHealth::default()).collect(),
             shard_map: Arc::new(ShardMap::new(count)),
             throttle,
         }
@@ -45,6 +50,10 @@ impl<S: StateMachine> Shards<S> {
 
     pub(crate) fn all(&self) -> &[Arc<Inbox<S>>] {
         &self.inboxes
+    }
+
+    pub(crate) fn health(&self) -> &[ShardHealth] {
+        &self.health
     }
 
     /// Tells every shard.
@@ -104,6 +113,10 @@ impl<S: StateMachine> Sink for Shards<S> {
                 inbox.push_messages(part);
             }
         }
+    }
+
+    fn is_stuck(&self, now: Duration) -> bool {
+        self.health.iter().any(|shard| shard.is_stuck(now))
     }
 
     fn unreachable(&self, store: StoreId) {

@@ -14,6 +14,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::shard_health::Moment;
+
 /// A latency above is not as it should be, for commands and for syncs.
 const COMMAND_NORMAL: Duration = Duration::from_millis(100);
 const SYNC_NORMAL: Duration = Duration::from_millis(50);
@@ -57,9 +59,8 @@ fn longest(bucket: usize) -> Duration {
 pub struct Latencies {
     commands: Buckets,
     syncs: Buckets,
-    /// When the sync that is under way began, in microseconds of the monotonic clock, plus one; 0:
-    /// none is.
-    sync_began_us: AtomicU64,
+    /// When the sync that is under way began.
+    sync_began: Moment,
 }
 
 impl Latencies {
@@ -70,26 +71,18 @@ impl Latencies {
 
     /// The log is about to be written and synced.
     pub(crate) fn on_sync_begun(&self, now: Duration) {
-        let us = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        self.sync_began_us
-            .store(us.saturating_add(1), Ordering::Relaxed);
+        self.sync_began.set(Some(now));
     }
 
     /// That took so long.
     pub(crate) fn on_sync_ended(&self, latency: Duration) {
-        self.sync_began_us.store(0, Ordering::Relaxed);
+        self.sync_began.set(None);
         self.syncs.count(latency);
     }
 
     /// Of all syncs so far.
     pub(crate) fn sync_p99(&self) -> Duration {
         percentile_99(&self.syncs.counts())
-    }
-
-    /// The age of the sync under way.
-    fn sync_age(&self, now: Duration) -> Option<Duration> {
-        let began = self.sync_began_us.load(Ordering::Relaxed).checked_sub(1)?;
-        Some(now.saturating_sub(Duration::from_micros(began)))
     }
 }
 
@@ -116,7 +109,7 @@ impl Slowness {
     pub fn look(&mut self, latencies: &Latencies, now: Duration) -> u64 {
         let commands = since(&mut self.commands, latencies.commands.counts());
         let mut syncs = since(&mut self.syncs, latencies.syncs.counts());
-        if let Some(age) = latencies.sync_age(now) {
+        if let Some(age) = latencies.sync_began.age(now) {
             syncs[bucket(age)] += 1;
         }
         let commands = score(percentile_99(&commands), COMMAND_NORMAL);

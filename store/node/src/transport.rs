@@ -24,6 +24,7 @@ mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -103,6 +104,10 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn fresh(&self, store: StoreId);
     /// A store that was fresh is silent or was started anew.
     fn lost(&self, store: StoreId);
+    /// Returns whether a shard has stopped working on what is delivered.
+    fn is_stuck(&self, _now: Duration) -> bool {
+        false
+    }
 }
 
 /// The sending side. Cheap to clone.

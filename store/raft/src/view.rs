@@ -111,6 +111,11 @@ impl Raft {
         self.log.commit()
     }
 
+    /// Returns the last index that is durable in this peer's log.
+    pub fn durable(&self) -> LogIndex {
+        self.persistence.durable()
+    }
+
     /// Applied up to here.
     pub fn applied(&self) -> LogIndex {
         self.log.applied()

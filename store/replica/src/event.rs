@@ -121,6 +121,9 @@ pub enum Event {
     /// A reluctant one hands its leaderships to others one by one, declines new ones, and leads only
     /// what nobody else does.
     SetLeaderPriority(LeaderPriority),
+    /// The threads that read from the disk have finished no job for long. The shell repeats this at every
+    /// tick, and the shard leads only if it must until that has stopped for a while.
+    PoolStuck,
     /// Ids of peers from this one on were given out only after this process had recovered: who has
     /// one never lived here before. Needed where [`ShardConfig::log_was_damaged`](crate::ShardConfig);
     /// only the first one counts.

@@ -142,6 +142,7 @@ mod lsm_reader;
 mod machine;
 mod presence;
 mod record;
+mod stall;
 mod store_liveness;
 
 mod apply;

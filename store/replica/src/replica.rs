@@ -17,6 +17,7 @@ mod snapshot;
 mod splitting;
 mod status;
 mod transfer;
+mod write_times;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -46,6 +47,7 @@ use self::merging::Merging;
 use self::requests::Requests;
 use self::splitting::{ProposedSplit, Splitting};
 use self::transfer::Transfer;
+use self::write_times::TimedEntry;
 
 /// One group's peer: its Raft core, its region, its state machine and everybody who waits.
 ///
@@ -89,6 +91,8 @@ pub struct Replica<S: StateMachine> {
     /// The snapshots being sent: to whom, and as of which entry.
     sending: BTreeMap<PeerId, EntryId>,
     log: LogExtent,
+    /// As the leader: the entry whose way to the disk is timed.
+    timed: Option<TimedEntry>,
 
     /// The lease as published.
     published: Option<LeaseCell>,

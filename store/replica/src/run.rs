@@ -12,6 +12,7 @@ use crate::effects::{DropReason, Dropped, Effects, RegionChange};
 use crate::machine::Reader;
 use crate::outcome::{Outcome, Refusal, WaiterId};
 use crate::region::StoreId;
+use crate::stall::StallDetector;
 
 /// One run of the shard: the time, the view, and the effects so far.
 pub(crate) struct Run<'a, R> {
@@ -21,6 +22,8 @@ pub(crate) struct Run<'a, R> {
     pub(crate) effects: Effects<R>,
     /// Stores known to live. Belongs to the shard and is lent to the run.
     pub(crate) fresh: BTreeSet<StoreId>,
+    /// Belongs to the shard and is lent to the run, too.
+    pub(crate) stall: StallDetector,
     /// Whom the run's token is for.
     pub(crate) awaiting: Vec<Awaiting>,
 }
@@ -55,6 +58,7 @@ impl<'a, R> Run<'a, R> {
             reader,
             effects: Effects::default(),
             fresh: BTreeSet::new(),
+            stall: StallDetector::default(),
             awaiting: Vec::new(),
         }
     }

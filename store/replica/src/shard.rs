@@ -4,6 +4,7 @@ mod creation;
 mod hibernation;
 mod merging;
 mod placing;
+mod priority;
 mod recovery;
 mod routing;
 mod splitting;
@@ -14,7 +15,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_raft::{GroupId, PeerId};
+use tinykv_raft::{GroupId, LeaderPriority, PeerId};
 
 use crate::config::ShardConfig;
 use crate::effects::{Effects, PersistToken, RegionChange};
@@ -25,6 +26,7 @@ use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
 use crate::replica::{GroupStatus, Replica};
 use crate::run::{Awaiting, Run};
+use crate::stall::StallDetector;
 use crate::tombstone::{Stage, Tombstone};
 
 use self::hibernation::Sleepers;
@@ -43,7 +45,7 @@ pub struct Shard<S: StateMachine> {
     replicas: BTreeMap<GroupId, Replica<S>>,
     tombstones: BTreeMap<GroupId, Tombstone>,
     /// Runs whose records are not known durable yet, oldest first.
-    unpersisted: VecDeque<(PersistToken, Vec<Awaiting>)>,
+    unpersisted: VecDeque<Unpersisted>,
     last_token: PersistToken,
     /// Groups that something happened to in this run.
     touched: BTreeSet<GroupId>,
@@ -56,6 +58,9 @@ pub struct Shard<S: StateMachine> {
     sleepers: Sleepers,
     /// Stores known to live ([`Event::StoreFresh`]).
     fresh: BTreeSet<StoreId>,
+    /// The priority that the shell has set. `config` has the one in force.
+    wanted_priority: LeaderPriority,
+    stall: StallDetector,
     /// What the groups of the whole store hold.
     range_owners: Arc<RangeOwners>,
     /// Peers with an id from this one on are new ([`Event::NewPeersFrom`]).
@@ -66,10 +71,21 @@ pub struct Shard<S: StateMachine> {
     is_shut_down: bool,
 }
 
+/// A run whose records are not known to be durable.
+struct Unpersisted {
+    token: PersistToken,
+    since: Duration,
+    /// A run that has only messages to send waits for no sync of its own.
+    has_records: bool,
+    awaiting: Vec<Awaiting>,
+}
+
 impl<S: StateMachine> Shard<S> {
     /// A shard without groups.
     pub fn new(config: ShardConfig, factory: Factory<S>) -> Shard<S> {
         Shard {
+            wanted_priority: config.leader_priority,
+            stall: StallDetector::default(),
             config,
             factory,
             replicas: BTreeMap::new(),
@@ -108,15 +124,14 @@ impl<S: StateMachine> Shard<S> {
             self.now
         );
         self.now = now;
-        for event in inbox.iter() {
-            // Also for whoever is born in this run.
-            if let Event::SetLeaderPriority(leader_priority) = event {
-                self.config.leader_priority = *leader_priority;
-            }
-        }
+        let is_priority_new = self.choose_priority(inbox);
         let config = self.config.clone();
         let mut run = Run::new(now, &config, reader);
         run.fresh = std::mem::take(&mut self.fresh);
+        run.stall = std::mem::take(&mut self.stall);
+        if is_priority_new {
+            self.spread_priority(&run);
+        }
         self.after_splits(&mut run);
         for event in inbox.drain(..) {
             self.dispatch(event, &mut run);
@@ -215,6 +230,7 @@ impl<S: StateMachine> Shard<S> {
         }
         run.effects.watched_stores = self.sleepers.take_news();
         self.fresh = std::mem::take(&mut run.fresh);
+        self.stall = std::mem::take(&mut run.stall);
         self.complete_regions(&mut run);
         self.hold_regions(&run);
         let must_persist = !run.effects.wal.is_empty()
@@ -223,7 +239,12 @@ impl<S: StateMachine> Shard<S> {
         if must_persist {
             self.last_token = PersistToken(self.last_token.0 + 1);
             run.effects.persist = Some(self.last_token);
-            self.unpersisted.push_back((self.last_token, run.awaiting));
+            self.unpersisted.push_back(Unpersisted {
+                token: self.last_token,
+                since: run.now,
+                has_records: !run.effects.wal.is_empty(),
+                awaiting: run.awaiting,
+            });
         }
         run.effects
     }

@@ -113,6 +113,8 @@ pub trait Platform: Send + Sync {
     fn shortage_lasts(&self) -> bool;
     /// Whether there has been no room for writes for a while.
     fn is_out_of_space(&self) -> bool;
+    /// Returns for how long the disk has been stalled, if it is.
+    fn stalled_for(&self) -> Option<Duration>;
 
     /// Registers this start of the store.
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()>;

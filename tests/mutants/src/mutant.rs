@@ -221,6 +221,8 @@ pub enum Mutant {
     LeftWithoutSuccessor,
     /// A commit whose outcome is unknown is answered with a plain region error.
     CommitDoubtHidden,
+    /// A process whose disk hangs or crawls keeps its leaderships.
+    StallIgnored,
 }
 
 impl Mutant {
@@ -322,6 +324,7 @@ impl Mutant {
         Mutant::LeavingMemberRefused,
         Mutant::LeftWithoutSuccessor,
         Mutant::CommitDoubtHidden,
+        Mutant::StallIgnored,
     ];
 
     /// The mutant of this name, in whichever case.
@@ -420,6 +423,7 @@ impl Mutant {
             | Mutant::LeavingMemberRefused
             | Mutant::LeftWithoutSuccessor => "R11",
             Mutant::CommitDoubtHidden => "K1, K8",
+            Mutant::StallIgnored => "A2",
         }
     }
 }

@@ -70,6 +70,8 @@ pub(super) enum SimEvent {
     Draw { client: usize },
     /// Whoever founds the cluster takes the next step.
     Found,
+    /// The drill of a stalled disk takes its next step.
+    Drill,
     /// The time has come that a client wanted to be reminded of.
     Remind { client: usize, attempt: u64 },
     /// A client thinks of something.

@@ -224,7 +224,11 @@ impl Plan {
             },
             "slow_disk" => {
                 let sync = Duration::from_micros(match self.random.below(6) {
-                    0 => self.random.between(400_000, 1_500_000),
+                    0 => match self.random.between(400_000, 1_500_000) {
+                        // The disk hangs until about the end of the faults.
+                        long @ 1_200_000.. => 4 * long,
+                        crawling => crawling,
+                    },
                     1 | 2 => self.random.between(10_000, 400_000),
                     _ => self.random.between(100, 2_000),
                 });

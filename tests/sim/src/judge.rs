@@ -13,6 +13,9 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 /// Paths that a batch must have taken, and faults that must have fired, or it proves little.
 const MUST_HIT: &[&str] = &[
     "leader_elected",
+    "drill_of_hung_disk",
+    "drill_of_crawling_disk",
+    "drill_of_equal_disks",
     "read_in_lease",
     "read_index",
     "flush",

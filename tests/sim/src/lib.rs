@@ -78,6 +78,8 @@
 //! | M8, M9, M10 | `invariants/placement` |
 //! | M11 | liveness, with leaders that fail as they enter or leave a joint configuration |
 //! | M12 | `envelope` |
+//! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
+//! | K8 | `transactions/commit`: a commit that is refused takes no effect |
 //! | C3 | `invariants/placement`: the pace of timestamps |
 //! | C4 | the checker |
 //! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it leaves |

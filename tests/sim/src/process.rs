@@ -31,6 +31,8 @@ pub(super) trait AnyHost {
     fn set_leader_priority(&mut self, context: &mut Context, leader_priority: LeaderPriority);
     /// Whether it leads any group.
     fn leads(&self) -> bool;
+    /// Returns whether it takes its disk for stalled.
+    fn is_stalled(&self) -> bool;
     /// A heartbeat of another store arrives.
     fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat);
     /// The connection to a process broke.

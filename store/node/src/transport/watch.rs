@@ -45,6 +45,10 @@ impl Transport {
         news.lost.into_iter().for_each(|store| sink.lost(store));
         news.fresh.into_iter().for_each(|store| sink.fresh(store));
         drop(liveness);
+        // Silence wakes the followers of sleeping groups, and they replace the leaders of a stuck shard.
+        if sink.is_stuck(now) {
+            return;
+        }
         for (store, heartbeat) in news.heartbeats {
             self.shared.metrics.heartbeats("sent").inc();
             self.queue(store).push_heartbeat(heartbeat);

@@ -227,6 +227,7 @@ impl<S: StateMachine> Replica<S> {
             offered: None,
             snapshots_wanted: Vec::new(),
             sending: BTreeMap::new(),
+            timed: None,
             log: LogExtent::new(truncated),
             published: None,
             dismissing: Vec::new(),

@@ -21,17 +21,20 @@ impl<S: StateMachine> Replica<S> {
         }
         self.ask_reads(run);
         self.apply_committed(run);
+        let mut has_appended = false;
         while !matches!(self.life, Life::Removing(_)) {
             self.hand_over_when_drained(run);
             let Some(ready) = self.raft.ready(run.now) else {
                 break;
             };
+            has_appended |= !ready.entries.is_empty();
             self.take_ready(ready, run);
             self.apply_committed(run);
             if self.life.is_damaged() {
                 return;
             }
         }
+        self.time_writes(has_appended, run);
         self.discard_offer(run);
         self.drive_merge(run);
         self.dismiss(run);

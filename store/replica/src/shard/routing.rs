@@ -102,12 +102,9 @@ impl<S: StateMachine> Shard<S> {
                 run.fresh.insert(store);
             }
             Event::StoreLost(store) => self.on_store_lost(store, run),
-            Event::SetLeaderPriority(leader_priority) => {
-                for (group, replica) in &mut self.replicas {
-                    replica.set_leader_priority(leader_priority, run);
-                    self.touched.insert(*group);
-                }
-            }
+            // It holds for the whole run, so `choose_priority` has seen it.
+            Event::SetLeaderPriority(_) => {}
+            Event::PoolStuck => run.stall.on_hang(run.now),
             Event::NewPeersFrom(first) => {
                 self.new_peers_from.get_or_insert(first);
             }
@@ -155,6 +152,7 @@ impl<S: StateMachine> Shard<S> {
         if self.is_shut_down {
             return;
         }
+        self.watch_disk(run);
         // Whoever is still awake at the end of the run is noted again.
         for group in std::mem::take(&mut self.sleepers.awake) {
             if let Some(replica) = self.touch(group) {
@@ -164,15 +162,11 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn on_persisted(&mut self, token: PersistToken, run: &mut Run<'_, S::Reply>) {
-        while self
-            .unpersisted
-            .front()
-            .is_some_and(|(first, _)| *first <= token)
-        {
-            let Some((_, awaiting)) = self.unpersisted.pop_front() else {
-                break;
-            };
-            for waiting in awaiting {
+        while let Some(done) = self.unpersisted.pop_front_if(|it| it.token <= token) {
+            if done.has_records {
+                run.stall.on_persisted(run.now - done.since, run.now);
+            }
+            for waiting in done.awaiting {
                 let (group, peer) = (waiting.group, waiting.peer);
                 if let Durable::Tombstone = waiting.what {
                     self.on_tombstone_durable(group, peer, run);

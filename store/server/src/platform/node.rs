@@ -145,6 +145,10 @@ impl Platform for NodePlatform {
         self.node.shortage_lasts()
     }
 
+    fn stalled_for(&self) -> Option<Duration> {
+        self.node.stalled_for()
+    }
+
     fn is_out_of_space(&self) -> bool {
         self.node.is_out_of_space()
     }

@@ -59,6 +59,11 @@ impl<S: StateMachine> AnyHost for Host<S> {
         running.is_some_and(|running| !running.leads.is_empty())
     }
 
+    fn is_stalled(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.shard.stalled_since().is_some())
+    }
+
     fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat) {
         let now = self.local(context);
         if let Some(running) = &mut self.running {

@@ -155,11 +155,16 @@ impl Life {
         shortage: &Shortage,
     ) {
         let unreachable = self.unreachable(context, host);
+        let stalled_since = host
+            .running
+            .as_ref()
+            .and_then(|it| it.shard.stalled_since());
         self.platform.set_condition(Condition {
             unreachable,
             connected: self.connected.clone(),
             is_out_of_space: shortage.is_short(),
             shortage_lasts: shortage.is_lasting(host.local(context)),
+            stalled_for: stalled_since.map(|since| host.local(context).saturating_sub(since)),
         });
         let damaged: BTreeSet<GroupId> = host.damaged().into_iter().map(GroupId).collect();
         let changed_regions = &self.reporting.changed_regions;

@@ -61,6 +61,7 @@ pub(super) struct Condition {
     pub(super) connected: BTreeSet<StoreId>,
     pub(super) is_out_of_space: bool,
     pub(super) shortage_lasts: bool,
+    pub(super) stalled_for: Option<Duration>,
 }
 
 impl SimPlatform {
@@ -291,6 +292,10 @@ impl Platform for SimPlatform {
 
     fn shortage_lasts(&self) -> bool {
         self.condition(|it| it.shortage_lasts)
+    }
+
+    fn stalled_for(&self) -> Option<Duration> {
+        self.condition(|it| it.stalled_for)
     }
 
     fn is_out_of_space(&self) -> bool {

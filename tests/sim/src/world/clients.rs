@@ -13,7 +13,7 @@ use super::super::client::{Finished, Mark, Next, Packet};
 use super::super::event::{NOTICE_DELAY, SimEvent, client_address};
 use super::super::placement::located;
 use super::super::workload::{self, Wanted};
-use super::World;
+use super::{World, drill};
 
 impl World {
     pub(super) fn begin(&mut self, client: usize) {
@@ -22,7 +22,10 @@ impl World {
             return;
         }
         let wanted = match &mut self.healed {
-            None => self.workload.next(client, now),
+            None => match &mut self.drill {
+                Some(drill) => drill.next_write(client, &self.keys, now),
+                None => self.workload.next(client, now),
+            },
             Some(healed) => match (healed.unwritten.pop(), healed.unread.pop()) {
                 (Some(key), unread) => {
                     healed.unread.extend(unread);
@@ -203,11 +206,14 @@ impl World {
                     _ => healed.unwritten.push(operation.key.clone()),
                 }
             }
+        } else if let Some(drill) = &mut self.drill {
+            drill.on_finished(client, succeeded, now);
         } else {
             self.workload.on_finished(client, &operations, report);
         }
         self.history.extend(operations);
         let pause = match self.healed {
+            None if self.drill.is_some() => drill::WRITE_INTERVAL,
             None => self.workload.pause(client, now),
             Some(_) => Duration::from_millis(self.context.random.between(1, 25)),
         };

@@ -191,7 +191,10 @@ impl World {
         }
         let place = self.context.backups.clone();
         self.at_bank(|bank| bank.open(place));
-        self.next_fault();
+        match self.drill {
+            Some(_) => self.context.schedule.after(Duration::ZERO, SimEvent::Drill),
+            None => self.next_fault(),
+        }
     }
 
     /// All peers of a region come to life, each on its store.

@@ -3,6 +3,7 @@
 mod admin_call;
 mod clients;
 mod convergence;
+mod drill;
 mod faults;
 mod founding;
 mod members;
@@ -34,6 +35,7 @@ use super::transactions::Bank;
 use super::workload::{self, Keys, Workload};
 
 use self::convergence::{Healed, LIVENESS_LIMIT};
+use self::drill::Drill;
 use self::founding::{Founding, Ids};
 use self::members::Newcomer;
 use self::size::Size;
@@ -64,6 +66,8 @@ pub(super) struct World {
     bank: Option<Bank>,
     workload: Box<dyn Workload>,
     plan: Plan,
+    /// Replaces plan and workload in some seeds.
+    drill: Option<Drill>,
     /// All keys there are.
     keys: Vec<String>,
     ids: Ids,
@@ -86,8 +90,13 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, setup: &Setup, keep_trace: bool) -> World {
         let mut random = Prng::new(seed);
-        let size = Size::draw(setup.profile, &mut random);
-        let weather = Weather::draw(&mut random).limited(setup);
+        let mut size = Size::draw(setup.profile, &mut random);
+        let drill = Drill::draw(seed, setup, &mut random);
+        let setup = &drill.as_ref().map_or(setup.clone(), |_| Drill::calm(setup));
+        let mut weather = Weather::draw(&mut random).limited(setup);
+        if drill.is_some() {
+            (size.stores, weather) = (3, Weather::FAIR);
+        }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
         let count = size.stores;
         let stores: Vec<Store> = (0..count)
@@ -118,7 +127,7 @@ impl World {
             .clients
             .map_or(usize::MAX, |most| most.max(1) as usize);
         clients.truncate(most);
-        let has_bank = !members.is_empty() && random.chance(2);
+        let has_bank = !members.is_empty() && drill.is_none() && random.chance(2);
         let bank = has_bank.then(|| Bank::new(clients.len(), keys.clone(), random.fork()));
         let mut workload = workload::draw(&kinds, clients.len(), &mut random);
         if has_bank {
@@ -142,6 +151,7 @@ impl World {
             bank,
             workload,
             plan,
+            drill,
             keys,
             history: Vec::new(),
             last_writes: 0,
@@ -273,6 +283,7 @@ impl World {
             SimEvent::Knock { newcomer } => self.knock(newcomer),
             SimEvent::Draw { client } => self.draw(client),
             SimEvent::Found => self.go_on_founding(),
+            SimEvent::Drill => self.step_drill()?,
             SimEvent::Look => self.look()?,
         }
         Ok(())

@@ -3,11 +3,13 @@
 mod clock;
 mod descriptors;
 mod full;
+mod injection;
 mod log;
 mod partition;
 mod power;
 mod process;
 mod quota;
+mod stall;
 mod sync;
 
 use std::collections::BTreeMap;
@@ -49,6 +51,10 @@ pub enum Nemesis {
     PowerXfs,
     /// An fsync fails.
     Fsync,
+    /// The fsyncs of a leader do not return.
+    HungDisk,
+    /// The fsyncs of a leader take 400 ms.
+    SlowDisk,
     /// Disks fill up.
     DiskFull,
     /// Quotas are used up, on btrfs.
@@ -105,7 +111,7 @@ impl Nemesis {
             Nemesis::PowerExt4 | Nemesis::DiskFull => Kind::Ext4.lacks(),
             Nemesis::PowerXfs => Kind::Xfs.lacks(),
             Nemesis::Quota => Kind::Btrfs.lacks(),
-            Nemesis::Fsync => package("strace", "strace"),
+            Nemesis::Fsync | Nemesis::HungDisk | Nemesis::SlowDisk => package("strace", "strace"),
             Nemesis::Clock => match faketime() {
                 Some(_) => None,
                 None => Some("libfaketime is not installed (Debian: libfaketime)".to_owned()),
@@ -146,6 +152,8 @@ impl Nemesis {
             | Nemesis::Leaders => &["partitions", "packets_dropped"],
             Nemesis::PowerExt4 | Nemesis::PowerXfs => &["power_lost"],
             Nemesis::Fsync => &["ended_with_74", "replicas_replaced"],
+            Nemesis::HungDisk => &[stall::HUNG_FIGURE],
+            Nemesis::SlowDisk => &[stall::CRAWLING_FIGURE],
             Nemesis::DiskFull => &["disks_filled", DISK_FULL, "served_while_full"],
             Nemesis::Quota => &["quotas_set", "served_while_full"],
             Nemesis::Descriptors => &["descriptors_used_up", "served_without_descriptors"],
@@ -170,6 +178,8 @@ impl Nemesis {
             Nemesis::Leaders => partition::strike(scene, Shape::Leaders).await,
             Nemesis::PowerExt4 | Nemesis::PowerXfs => power::strike(scene).await,
             Nemesis::Fsync => sync::strike(scene).await,
+            Nemesis::HungDisk => stall::hang(scene).await,
+            Nemesis::SlowDisk => stall::crawl(scene).await,
             Nemesis::DiskFull => full::strike(scene).await,
             Nemesis::Quota => quota::strike(scene).await,
             Nemesis::Descriptors => descriptors::strike(scene).await,

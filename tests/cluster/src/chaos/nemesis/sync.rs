@@ -2,16 +2,16 @@
 //! next start all replicas it had must be replaced (D6).
 
 use std::collections::BTreeSet;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tinykv_proto::placement::OverviewResponse;
 use tokio::time::{Instant, interval, timeout};
 
+use crate::Node;
 use crate::chaos::fleet::{Fleet, STORES};
-use crate::{Node, Site};
 
 use super::Scene;
+use super::injection::Injection;
 
 /// A store that writes comes to its next fsyncs long before.
 const END_LIMIT: Duration = Duration::from_secs(40);
@@ -34,7 +34,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     let node = leader.unwrap_or(any);
     let damaged = peers_on(scene.fleet, &before, node);
     let after = scene.random.between(1, 30);
-    let injection = Injection::begin(scene.fleet, node, after)?;
+    let injection = Injection::begin(scene.fleet, node, &format!("error=EIO:when={after}"))?;
     let code = ended(scene.fleet, node).await?;
     drop(injection);
     if code != Some(FAILED_SYNC) {
@@ -50,36 +50,6 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     replaced(scene.fleet, node, &damaged).await?;
     scene.count("replicas_replaced", damaged.len() as u64);
     Ok(())
-}
-
-/// `strace` on a store. Dropping it ends it.
-struct Injection(Child);
-
-impl Injection {
-    fn begin(fleet: &Fleet, node: Node, after: u64) -> Result<Injection, String> {
-        let id = fleet.cluster.process_id(node).ok_or("it does not run")?;
-        let inject = format!("inject=fdatasync,fsync:error=EIO:when={after}");
-        let mut strace = Command::new("strace");
-        strace
-            .args(["-f", "-q", "-e", "trace=fdatasync,fsync", "-e", &inject])
-            .args(["-o", "/dev/null", "-p", &id.to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let site = Site::default();
-        let child = site.prepare(&mut strace).and_then(|()| strace.spawn());
-        child
-            .map(Injection)
-            .map_err(|error| format!("strace: {error}"))
-    }
-}
-
-impl Drop for Injection {
-    fn drop(&mut self) {
-        // It has mostly ended with the store.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 async fn ended(fleet: &mut Fleet, node: Node) -> Result<Option<i32>, String> {

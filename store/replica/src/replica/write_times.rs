@@ -1,0 +1,52 @@
+//! A leader times one of its entries at a time, for the [stall detector](crate::stall).
+
+use std::time::Duration;
+
+use tinykv_raft::LogIndex;
+
+use super::Replica;
+use crate::machine::StateMachine;
+use crate::run::Run;
+use crate::stall::WriteTimes;
+
+/// An entry of the present leadership that is not durable here yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TimedEntry {
+    index: LogIndex,
+    appended_at: Duration,
+    committed_after: Option<Duration>,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Reports on the timed entry, and times the last entry of this run if no other is timed.
+    pub(super) fn time_writes(&mut self, has_appended: bool, run: &mut Run<'_, S::Reply>) {
+        if !self.is_leader() {
+            self.timed = None;
+            return;
+        }
+        let durable = self.raft.durable();
+        if let Some(timed) = &mut self.timed {
+            let own = run.now.saturating_sub(timed.appended_at);
+            if self.raft.commit() >= timed.index {
+                timed.committed_after.get_or_insert(own);
+            }
+            let others = timed.committed_after.unwrap_or(own);
+            if durable < timed.index {
+                return run
+                    .stall
+                    .on_leader_waiting(WriteTimes { own, others }, run.now);
+            }
+            run.stall
+                .on_leader_write(WriteTimes { own, others }, run.now);
+            self.timed = None;
+        }
+        let index = self.raft.last().index;
+        if has_appended && durable < index {
+            self.timed = Some(TimedEntry {
+                index,
+                appended_at: run.now,
+                committed_after: None,
+            });
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Whether the shard wants to lead: as its shell says, but not while its disk is [stalled](crate::stall).
+
+use std::time::Duration;
+
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::{GroupId, LeaderPriority};
+use tinykv_wal::Record;
+
+use super::Shard;
+use crate::event::Event;
+use crate::machine::StateMachine;
+use crate::run::Run;
+
+/// A record that needs a sync and changes nothing: no group has this id.
+const PROBE: Record = Record::ForgetTombstone {
+    group: GroupId(u64::MAX),
+};
+
+impl<S: StateMachine> Shard<S> {
+    /// Returns since when the disk has been much slower than those of other stores, if it is.
+    pub fn stalled_since(&self) -> Option<Duration> {
+        let since = self.stall.stalled_since();
+        since.filter(|_| !planted(Mutant::StallIgnored))
+    }
+
+    /// Sets the priority for a run with these events. Returns whether it has changed.
+    pub(super) fn choose_priority(&mut self, events: &[Event]) -> bool {
+        for event in events {
+            if let Event::SetLeaderPriority(priority) = event {
+                self.wanted_priority = *priority;
+            }
+        }
+        let priority = match self.stalled_since() {
+            Some(_) => LeaderPriority::Last,
+            None => self.wanted_priority,
+        };
+        std::mem::replace(&mut self.config.leader_priority, priority) != priority
+    }
+
+    /// Gives the run's priority to every peer.
+    pub(super) fn spread_priority(&mut self, run: &Run<'_, S::Reply>) {
+        for (group, replica) in &mut self.replicas {
+            replica.set_leader_priority(run.config.leader_priority, run);
+            self.touched.insert(*group);
+        }
+    }
+
+    /// Lets the stall detector look at the writes under way.
+    pub(super) fn watch_disk(&self, run: &mut Run<'_, S::Reply>) {
+        let age = self.unpersisted.front().map(|it| run.now - it.since);
+        if run.stall.on_tick(age, run.now) {
+            run.record(PROBE);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The disk of a leader hangs or crawls (A2). The simulator asserts the times, and this reports them.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, interval};
+
+use super::Scene;
+use super::injection::Injection;
+use crate::chaos::load::{PARTS, client_of, probe_key};
+use crate::health::{leading_member, store_of};
+
+/// The run fails if the cluster is not past the disk after this time.
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+/// A crawling disk takes this long for an fsync, and a write that avoids it takes less.
+const CRAWL: Duration = Duration::from_millis(400);
+
+/// The name of the longest time until writes succeeded again, in milliseconds.
+pub(super) const HUNG_FIGURE: &str = "writes_resumed_after_ms_max";
+
+/// The name of the longest time until writes were quick again, in milliseconds.
+pub(super) const CRAWLING_FIGURE: &str = "latency_normal_after_ms_max";
+
+pub(super) async fn hang(scene: &mut Scene<'_>) -> Result<(), String> {
+    strike(scene, 2 * TIME_MAX, HUNG_FIGURE).await
+}
+
+pub(super) async fn crawl(scene: &mut Scene<'_>) -> Result<(), String> {
+    strike(scene, CRAWL, CRAWLING_FIGURE).await
+}
+
+async fn strike(
+    scene: &mut Scene<'_>,
+    delay: Duration,
+    figure: &'static str,
+) -> Result<(), String> {
+    let Ok(before) = scene.fleet.look().await else {
+        return Ok(());
+    };
+    let (fleet, is_member) = (&*scene.fleet, scene.random.chance(4));
+    let victim = match is_member {
+        true => leading_member(&fleet.cluster, &before),
+        false => fleet.leader_of_a_region(&before, scene.random),
+    };
+    let Some(victim) = victim else {
+        return Ok(());
+    };
+    let client = client_of(&fleet.cluster.placements(), CRAWL);
+    let fault = format!("delay_enter={}", delay.as_micros());
+    let injection = Injection::begin(fleet, victim, &fault)?;
+    let (begun, mut look) = (Instant::now(), interval(Duration::from_millis(50)));
+    loop {
+        look.tick().await;
+        let writes = (0..PARTS).map(|part| client.put(probe_key(part), "stall"));
+        let are_quick = futures::future::join_all(writes)
+            .await
+            .iter()
+            .all(Result::is_ok);
+        let leads = fleet.look().await.map(|now| match is_member {
+            true => leading_member(&fleet.cluster, &now).is_none_or(|it| it == victim),
+            false => now
+                .regions
+                .iter()
+                .filter_map(|it| it.leader)
+                .any(|leader| store_of(&fleet.cluster, &now, leader.store_id) == Some(victim)),
+        });
+        if are_quick && leads == Ok(false) {
+            break;
+        }
+        if begun.elapsed() > TIME_MAX {
+            return Err(format!(
+                "{TIME_MAX:?} after fsyncs of {victim:?} began to take {delay:?}: it leads: {leads:?}; \
+                 writes are quick: {are_quick}"
+            ));
+        }
+    }
+    if is_member {
+        scene.count("stalled_members_replaced", 1);
+    } else {
+        let longest = scene.fired.entry(figure).or_default();
+        *longest = (*longest).max(begun.elapsed().as_millis() as u64);
+    }
+    scene.hold(0, 3_000).await;
+    drop(injection);
+    Ok(())
+}
