@@ -1,5 +1,6 @@
 //! The shared half: what every thread of a store may hold.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +28,8 @@ struct Shared {
     /// A flush asked for on behalf of groups that hold the log, and the indexes it must reach;
     /// no other is asked for meanwhile.
     flush_awaited: Mutex<Vec<(GroupId, u64)>>,
+    /// Groups that keep their log for a peer that catches up, and the index after which they keep it.
+    kept_logs: Mutex<BTreeMap<GroupId, LogIndex>>,
     /// Released with the last clone.
     _lock: Box<dyn DirLock>,
 }
@@ -151,6 +154,7 @@ impl Engine {
                 lsm,
                 log,
                 flush_awaited: Mutex::default(),
+                kept_logs: Mutex::default(),
                 _lock: lock,
             }),
         }
@@ -170,6 +174,23 @@ impl Engine {
             origin.0,
             self.shared.log.durable_index(GroupId(origin.0))
         );
+    }
+
+    /// Has [`Engine::maintain`] spare a group's entries after `index`, because a peer gets a snapshot that ends
+    /// there. That holds while the log uses less than three quarters of its files, and ends when the group has
+    /// cut its log past `index` by itself and no longer keeps the log above its target.
+    pub fn keep_log(&self, group: GroupId, index: LogIndex) {
+        self.shared.kept_logs.lock().insert(group, index);
+    }
+
+    /// Returns the groups for which [`Engine::keep_log`] still holds. `pinned` keep the log above its target.
+    pub(crate) fn kept_logs(&self, pinned: &[(GroupId, LogIndex)]) -> Vec<GroupId> {
+        let mut kept = self.shared.kept_logs.lock();
+        kept.retain(|group, index| {
+            let truncated = self.shared.log.truncated(*group);
+            truncated.is_some_and(|it| it.index <= *index || pinned.iter().any(|it| it.0 == *group))
+        });
+        kept.keys().copied().collect()
     }
 
     /// Asks the tree for a flush that reaches these indexes, unless one asked for earlier is

@@ -39,7 +39,11 @@ impl Engine {
         let reader = self.log_reader();
         let mut batch = Batch::default();
         let mut waiting = Vec::new();
+        let kept = self.kept_logs(&found.pinned);
         for (group, wanted) in found.pinned {
+            if kept.contains(&group) && log.has_room_to_spare() {
+                continue;
+            }
             let flushed = self.flushed(group);
             let index = flushed.min(wanted);
             let known = reader.truncated(group).zip(reader.term(group, index));

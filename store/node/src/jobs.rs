@@ -90,6 +90,7 @@ impl<S: StateMachine> Jobs<S> {
         let view = self.engine.lsm().snapshot();
         let inbox = Arc::clone(&self.inbox);
         let (group, to) = (send.message.group, send.message.to.id);
+        self.engine.keep_log(group, send.metadata.last.index);
         self.snapshots.start(send, view, move |delivered| {
             inbox.push_notice(Event::SnapshotSent {
                 group,

@@ -274,6 +274,11 @@ impl Wal {
         }
     }
 
+    /// Returns whether less than three quarters of [`WalOptions::segments_max`] are in use.
+    pub fn has_room_to_spare(&self) -> bool {
+        4 * self.status().segments_used < 3 * self.options.segments_max
+    }
+
     /// Whether the writer refuses everything because a write or sync failed.
     pub fn is_failed(&self) -> bool {
         self.failed.is_some()

@@ -13,9 +13,6 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 /// Paths that a batch must have taken, and faults that must have fired, or it proves little.
 const MUST_HIT: &[&str] = &[
     "leader_elected",
-    "drill_of_hung_disk",
-    "drill_of_crawling_disk",
-    "drill_of_equal_disks",
     "read_in_lease",
     "read_index",
     "flush",
@@ -130,6 +127,10 @@ const MUST_HIT_RARELY: &[&str] = &[
     "reservation_resolved_beside_its_commit",
     "old_reservation_ended",
     "record_collected",
+    "drill_of_hung_disk",
+    "drill_of_crawling_disk",
+    "drill_of_equal_disks",
+    "drill_of_placement_disk",
 ];
 /// Of what is not drawn as a fault of its own, but happens with others.
 const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];

@@ -504,3 +504,52 @@ fn the_disk_may_be_full_at_any_write() {
         "{refused} refused, {too_early} could not begin"
     );
 }
+
+#[test]
+fn a_log_that_is_kept_for_a_snapshot_grows_but_does_not_fill_up() {
+    let segments_at_first_cut = |is_kept| {
+        let env = SimEnv::new(6);
+        let (engine, recovery) =
+            Engine::open(env.shared(), Path::new(DIR), tiny_options()).expect("open");
+        let (mut wal, group) = (recovery.writer, GroupId(7));
+        let mut record = Record::Birth {
+            group,
+            birth: Bytes::new(),
+            hard_state: HardState::default(),
+            truncated: EntryId::default(),
+        };
+        wal.append(&Batch::from(vec![record])).expect("append");
+        if is_kept {
+            engine.keep_log(group, LogIndex(0));
+        }
+        for index in 1.. {
+            let id = EntryId {
+                term: Term(1),
+                index: LogIndex(index),
+            };
+            let payload = Payload::Command(Bytes::from(vec![0; 4_000]));
+            let entries = vec![Entry { id, payload }];
+            record = Record::Entries { group, entries };
+            wal.append(&Batch::from(vec![record])).expect("room");
+            wal.sync().expect("sync");
+            let mut batch = WriteBatch::new();
+            batch.put("key", "value").applied(OriginId(group.0), index);
+            engine.write(&batch).expect("write");
+            engine.lsm().flush().expect("flush");
+            while let Some(job) = engine.plan() {
+                job.run().expect("a job");
+            }
+            let used = wal.status().segments_used;
+            if !engine
+                .maintain(&mut wal)
+                .expect("maintain")
+                .truncated
+                .is_empty()
+            {
+                return used;
+            }
+        }
+        unreachable!("the loop is endless")
+    };
+    assert_eq!([false, true].map(segments_at_first_cut), [4, 8]);
+}

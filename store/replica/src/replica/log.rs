@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{EntryId, LogIndex, PeerId, PeerState, PeerStatus};
+use tinykv_raft::{EntryId, LogIndex, PeerId, PeerStatus};
 
 use crate::config::ShardConfig;
 
 /// Bytes between two marks of the size index.
 const MARK_BYTES: u64 = 64 << 10;
+
+/// A peer that catches up after a snapshot may lack this many times [`ShardConfig::log_bytes_max`]. A cut would
+/// make it need another snapshot, and as much is written during that one.
+const CATCH_UP_FACTOR: u64 = 12;
 
 /// What is known about the extent of the own log.
 #[derive(Debug)]
@@ -24,6 +28,8 @@ pub(super) struct LogExtent {
     cut_bytes: u64,
     /// `appended_bytes` when an index had been appended, every [`MARK_BYTES`].
     marks: VecDeque<(LogIndex, u64)>,
+    /// As the leader: the peers that get a snapshot, or still lack much of what follows it, with its last index.
+    pub(super) catching_up: BTreeMap<PeerId, LogIndex>,
 }
 
 impl LogExtent {
@@ -35,6 +41,7 @@ impl LogExtent {
             appended_bytes: 0,
             cut_bytes: 0,
             marks: VecDeque::new(),
+            catching_up: BTreeMap::new(),
         }
     }
 
@@ -90,30 +97,45 @@ impl LogExtent {
         self.leader_keeps_after
     }
 
-    /// As a leader: what the slowest peer has, with less patience for silent ones. A peer that is
-    /// being sent a snapshot needs what follows it.
+    /// As a leader: returns the last index that all peers have, but for those that lack too much. Silent peers may
+    /// lack less, and those that catch up after a snapshot far more.
     pub(super) fn leader_floor(
-        &self,
+        &mut self,
         peers: &BTreeMap<PeerId, PeerStatus>,
-        sending: &BTreeMap<PeerId, EntryId>,
         config: &ShardConfig,
     ) -> LogIndex {
         let mut floor = LogIndex(u64::MAX);
         for (id, peer) in peers {
-            let patience = if peer.active {
-                config.log_bytes_max
-            } else {
-                config.log_bytes_silent_max
+            let snapshot = self.catching_up.remove(id);
+            let has = peer.matched.max(snapshot.unwrap_or_default());
+            let lacks = self.bytes_after(has);
+            let patience = match snapshot {
+                Some(_) => config.log_bytes_max * CATCH_UP_FACTOR,
+                None if peer.active => config.log_bytes_max,
+                None => config.log_bytes_silent_max,
             };
-            if self.bytes() > patience {
+            if lacks > patience {
                 continue;
             }
-            let has = match (peer.state, sending.get(id)) {
-                (PeerState::Snapshot, Some(snapshot)) => snapshot.index,
-                _ => peer.matched,
-            };
             floor = floor.min(has);
+            let is_behind =
+                |index: &_| peer.matched < *index || lacks > config.log_bytes_silent_max;
+            self.catching_up
+                .extend(snapshot.filter(is_behind).map(|index| (*id, index)));
         }
+        self.catching_up.retain(|id, _| peers.contains_key(id));
         floor
     }
+
+    /// Returns the bytes of the entries after an index, rounded up to a mark.
+    fn bytes_after(&self, index: LogIndex) -> u64 {
+        let marks_before = self.marks.partition_point(|(at, _)| *at <= index);
+        match marks_before.checked_sub(1) {
+            Some(last) => self.appended_bytes - self.marks[last].1,
+            None => self.bytes(),
+        }
+    }
 }
+
+#[cfg(test)]
+mod tests;

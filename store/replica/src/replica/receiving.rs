@@ -360,8 +360,9 @@ impl<S: StateMachine> Replica<S> {
         }
         let floor = if self.raft.role() == Role::Leader {
             let peers = self.raft.status().peers;
-            self.log.leader_floor(&peers, &self.sending, run.config)
+            self.log.leader_floor(&peers, run.config)
         } else {
+            self.log.catching_up.clear();
             self.log.follower_floor(run.config)
         };
         let Some(upto) = self.log.cut(self.applied.index, floor) else {

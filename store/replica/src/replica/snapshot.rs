@@ -48,6 +48,7 @@ impl<S: StateMachine> Replica<S> {
                 }),
             };
             self.sending.insert(request.to, self.applied);
+            self.log.catching_up.insert(request.to, self.applied.index);
             run.effects.snapshot_sends.push(SnapshotSend {
                 message: self.envelope(to, PeerBody::Raft(message)),
                 metadata,
@@ -67,6 +68,7 @@ impl<S: StateMachine> Replica<S> {
         let result = if delivered {
             Ok(snapshot)
         } else {
+            self.log.catching_up.remove(&to);
             Err(SnapshotFailed)
         };
         self.raft.on_snapshot_status(to, result);

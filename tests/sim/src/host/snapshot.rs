@@ -30,6 +30,8 @@ impl<S: StateMachine> Host<S> {
         let Some(running) = &self.running else {
             return Ok(());
         };
+        let engine = &running.engine;
+        engine.keep_log(send.message.group, send.metadata.last.index);
         let snapshot = running.engine.lsm().snapshot();
         let mut data = Vec::new();
         let mut is_read = true;

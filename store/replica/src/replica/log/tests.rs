@@ -1,0 +1,75 @@
+use tinykv_raft::{PeerState, Term};
+
+use super::*;
+use crate::region::StoreId;
+
+const PEER: PeerId = PeerId(2);
+
+/// A leader whose entries have one MiB each, and are flushed as soon as they are written.
+struct Leader {
+    log: LogExtent,
+    last: u64,
+}
+
+impl Leader {
+    /// Begins to send a snapshot that ends at entry 10.
+    fn sending() -> Leader {
+        let upto = EntryId {
+            term: Term(1),
+            index: LogIndex(10),
+        };
+        let mut log = LogExtent::new(upto);
+        log.catching_up.insert(PEER, upto.index);
+        Leader { log, last: 10 }
+    }
+
+    /// Writes entries while the peer has `matched`, and returns the last one that is cut off.
+    fn write(&mut self, count: u64, matched: u64) -> u64 {
+        let peer = PeerStatus {
+            matched: LogIndex(matched),
+            next: LogIndex(matched + 1),
+            state: PeerState::Probe,
+            active: true,
+            in_flight_bytes: 0,
+            in_flight_messages: 0,
+        };
+        let (peers, config) = (
+            BTreeMap::from([(PEER, peer)]),
+            ShardConfig::new(StoreId(1), 0),
+        );
+        for _ in 0..count {
+            self.last += 1;
+            let last = LogIndex(self.last);
+            self.log.on_append(last, 1 << 20);
+            self.log.flushed = last;
+            let floor = self.log.leader_floor(&peers, &config);
+            if let Some(index) = self.log.cut(last, floor) {
+                self.log.on_cut(
+                    EntryId {
+                        term: Term(1),
+                        index,
+                    },
+                    last,
+                );
+            }
+        }
+        self.log.truncated.index.0
+    }
+}
+
+#[test]
+fn the_log_after_a_snapshot_stays_until_the_peer_has_caught_up() {
+    let mut leader = Leader::sending();
+    assert_eq!(leader.write(500, 0), 10);
+    assert_eq!(leader.write(10, 100), 100);
+    assert_eq!(leader.write(1, 520), 520);
+    assert_eq!(leader.write(60, 520), 520);
+    assert!(leader.write(10, 520) > 520, "the usual limit holds again");
+}
+
+#[test]
+fn a_snapshot_that_never_ends_does_not_keep_the_log_for_ever() {
+    let mut leader = Leader::sending();
+    assert_eq!(leader.write(768, 0), 10);
+    assert!(leader.write(1, 0) > 10);
+}
