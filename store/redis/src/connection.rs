@@ -1,10 +1,11 @@
 //! One connection from its first byte to its last.
 //!
 //! One task owns it: it reads when there is room, begins the calls that may begin, and writes what
-//! is answered. A client that does not read its answers is not read from, and nothing is begun for
-//! it beyond its bounds. An idle connection holds no buffer.
+//! is answered. For a client that does not read its answers nothing is begun beyond its bounds,
+//! and its commands are only [read ahead](read_ahead). An idle connection holds no buffer.
 
 mod commands;
+mod read_ahead;
 
 use std::future::poll_fn;
 use std::io;
@@ -20,8 +21,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_node::process::Stop;
 use tinykv_node::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
 use tinykv_tls::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::RespServer;
 use super::command::{Call, Queue, Session};
@@ -33,6 +34,7 @@ use super::pipeline::{Number, Pipeline};
 use super::reply::{Protocol, Reply};
 use super::splitter::Splitter;
 use commands::PendingLogin;
+use read_ahead::{Input, ReadAhead};
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 << 10;
@@ -46,6 +48,7 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
     let mut calls = FuturesUnordered::new();
     let mut stopping = false;
     loop {
+        connection.catch_up();
         while let Some((number, call)) = connection.begin() {
             let server = Arc::clone(&server);
             calls.push(async move { (number, server.perform(call).await) }.boxed());
@@ -54,8 +57,9 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
         if connection.is_over() {
             break;
         }
-        let interest = connection.interest();
-        let looks = connection.waits_for_room(interest);
+        let (input, decide_at) = connection.next_input();
+        let looks = connection.waits_for_room(input);
+        let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + ROOM_LOOK_INTERVAL));
         verdict = verdict.or_else(|| connection.check_login());
         let is_stranger = connection.stranger_bytes.is_some();
         tokio::select! {
@@ -67,7 +71,7 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
                 connection.caller.refused("connect", Denial::Stranger);
                 return;
             }
-            transferred = poll_fn(|context| connection.transfer(stream, interest, context)) => {
+            transferred = poll_fn(|context| connection.transfer(stream, input, context)) => {
                 if transferred.is_err() {
                     return;
                 }
@@ -77,7 +81,7 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
                 stopping = true;
                 connection.reading = false;
             }
-            () = sleep(ROOM_LOOK_INTERVAL), if looks => {}
+            Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
         }
     }
     drop(connection);
@@ -112,6 +116,7 @@ struct Connection<'a> {
     login: Option<PendingLogin>,
     /// Whether TLS holds back nothing of what was written.
     is_flushed: bool,
+    ahead: ReadAhead,
     splitter: Splitter,
     pipeline: Pipeline,
     /// Answers on their way.
@@ -142,6 +147,7 @@ impl<'a> Connection<'a> {
             stranger_bytes: certified.check_known().err().map(|_| 0),
             login: None,
             is_flushed: true,
+            ahead: ReadAhead::default(),
             splitter: Splitter::default(),
             pipeline: Pipeline::default(),
             out: BytesMut::new(),
@@ -185,14 +191,9 @@ impl<'a> Connection<'a> {
         !self.reading && self.pipeline.len() == 0 && self.out.is_empty() && self.is_flushed
     }
 
-    /// What the socket is wanted for.
-    fn interest(&self) -> Option<Interest> {
-        let writes = (!self.out.is_empty() || !self.is_flushed).then_some(Interest::WRITABLE);
-        let reads = (self.takes_more() && self.has_room()).then_some(Interest::READABLE);
-        match (reads, writes) {
-            (Some(reads), Some(writes)) => Some(reads | writes),
-            (reads, writes) => reads.or(writes),
-        }
+    /// Returns whether answers wait for the socket.
+    fn has_output(&self) -> bool {
+        !self.out.is_empty() || !self.is_flushed
     }
 
     /// Whether the connection itself has room for another command.
@@ -216,8 +217,9 @@ impl<'a> Connection<'a> {
     }
 
     /// Whether it only waits for others to hold less. One that has waited too long is told so.
-    fn waits_for_room(&mut self, interest: Option<Interest>) -> bool {
-        let waits = interest.is_none()
+    fn waits_for_room(&mut self, input: Option<Input>) -> bool {
+        let waits = input.is_none()
+            && !self.has_output()
             && self.pipeline.running() == 0
             && self.reading
             && self.login.is_none();
@@ -238,7 +240,7 @@ impl<'a> Connection<'a> {
     fn transfer(
         &mut self,
         stream: &mut Stream,
-        interest: Option<Interest>,
+        input: Option<Input>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let (mut stream, mut progress) = (Pin::new(stream), Poll::Pending);
@@ -249,6 +251,7 @@ impl<'a> Connection<'a> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.out.advance(written);
+            self.ahead.blocked_since = None;
             (self.is_flushed, progress) = (false, Poll::Ready(Ok(())));
         }
         if self.out.is_empty()
@@ -258,9 +261,9 @@ impl<'a> Connection<'a> {
             self.out = BytesMut::new();
             (self.is_flushed, progress) = (true, Poll::Ready(Ok(())));
         }
-        if !interest.is_some_and(Interest::is_readable) {
+        let Some(input) = input else {
             return progress;
-        }
+        };
         let mut buffer = [MaybeUninit::uninit(); READ_BYTES];
         let mut buffer = ReadBuf::uninit(&mut buffer);
         match stream.poll_read(context, &mut buffer) {
@@ -269,8 +272,7 @@ impl<'a> Connection<'a> {
             Poll::Ready(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Err(error));
             }
-            Poll::Ready(_) if buffer.filled().is_empty() => self.reading = false,
-            Poll::Ready(_) => self.on_read(buffer.filled()),
+            Poll::Ready(_) => self.on_input(input, buffer.filled()),
         }
         Poll::Ready(Ok(()))
     }
@@ -284,7 +286,8 @@ impl<'a> Connection<'a> {
     /// Tells the server what this connection holds.
     fn count(&mut self) {
         let queued = self.session.queue.as_ref().map_or(0, Queue::bytes);
-        let holds = self.splitter.held() + self.pipeline.bytes() + self.out.capacity() + queued;
+        let unsplit = self.ahead.bytes() + self.splitter.held();
+        let holds = unsplit + self.pipeline.bytes() + self.out.capacity() + queued;
         self.server.recount(self.counted, holds);
         if self.counted >= CONNECTION_BYTES_MIN && holds < CONNECTION_BYTES_MIN {
             self.server.turn.lock().end(self.session.id);

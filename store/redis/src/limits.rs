@@ -21,6 +21,14 @@ pub(super) const CALLS_MAX: usize = 4_096;
 /// command, or one answer, may go beyond.
 pub(super) const CONNECTION_BYTES_MAX: usize = 1 << 20;
 
+/// Time for which the answers of a connection cannot be written before its commands are read ahead. Many
+/// clients write a whole pipeline before they read an answer.
+pub(super) const READ_AHEAD_AFTER: Duration = Duration::from_millis(50);
+
+/// Most bytes that a connection reads ahead. A client that sends more, and reads nothing for
+/// [`ROOM_WAIT_MAX`], gets an error after its answers so far.
+pub(super) const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
+
 /// What a connection may hold even if all connections together hold too much, so that small
 /// commands always find a way.
 pub(super) const CONNECTION_BYTES_MIN: usize = 16 << 10;

@@ -437,3 +437,29 @@ fn a_server_tells_what_it_does_not_know_and_stays_open() {
     let (least, most) = (told.len() as i64, told.len() as i64 + undetermined);
     assert!((least..=most).contains(&sum), "{sum} of {least} to {most}");
 }
+
+#[test]
+fn a_client_may_write_a_long_pipeline_before_it_reads() {
+    // Both directions take far more than the buffers of the kernel.
+    const COUNT: usize = 4_000;
+    let (cluster, word) = (cluster(), "w".repeat(8_000));
+    let echo = command(&[b"ECHO", word.as_bytes()]);
+    let work = || -> io::Result<()> {
+        let mut server = Connection::open(&cluster.resp()[0])?;
+        server.send(&echo.repeat(COUNT))?;
+        for _ in 0..COUNT {
+            assert_eq!(server.read()?, Answer::bulk(&word));
+        }
+        // Past the limit the store drops the rest, and says so after the answers that it has.
+        for _ in 0..5 {
+            server.send(&echo.repeat(COUNT))?;
+        }
+        let last = std::iter::repeat_with(|| server.read())
+            .find(|answer| !matches!(answer, Ok(Answer::Bulk(_))))
+            .expect("the iterator is endless")?;
+        assert!(last.is_error("ERR the pipeline is too long"), "{last:?}");
+        assert!(server.is_closed()?);
+        Ok(())
+    };
+    work().unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
+}
