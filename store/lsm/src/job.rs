@@ -13,7 +13,7 @@ use crate::memtable::Memtable;
 use crate::reclaim;
 use crate::space;
 use crate::tree::Inner;
-use crate::version::Version;
+use crate::version::{TableFile, Version};
 
 /// What a job does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,7 +238,7 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// What is due, or else what is to go through the compaction filter again.
+/// What is due, or else what a sweep or the compaction filter wants.
 fn pick_any(
     inner: &Inner,
     version: &Version,
@@ -246,11 +246,20 @@ fn pick_any(
     room: u64,
     pending_from: u64,
 ) -> Option<Choice> {
+    let (options, sweep) = (&inner.options, inner.state().sweeps.latest());
+    let before = inner.revisit_before.load(Ordering::Relaxed);
+    let is_old = |file: &TableFile| file.meta().number < before;
     let pick = |room| {
-        compaction::pick(version, &inner.options, busy, room, pending_from).or_else(|| {
-            let before = inner.revisit_before.load(Ordering::Relaxed);
-            compaction::pick_old(version, &inner.options, busy, room, before)
-        })
+        let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
+                      is_rewritten: &dyn Fn(&TableFile) -> bool| {
+            compaction::pick_wanted(version, options, busy, room, goes_down, is_rewritten)
+        };
+        compaction::pick(version, options, busy, room, pending_from)
+            .or_else(|| {
+                let sweep = sweep.as_ref()?;
+                wanted(&|file| sweep.moves(file), &|file| sweep.rewrites(file))
+            })
+            .or_else(|| wanted(&is_old, &is_old))
     };
     let choice = pick(room);
     inner

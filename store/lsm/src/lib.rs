@@ -41,6 +41,7 @@ mod snapshot;
 mod cache;
 mod memtable;
 mod skiplist;
+mod sweep;
 mod table;
 mod tombstone;
 mod version;

@@ -22,6 +22,7 @@ use crate::pressure::Stalls;
 use crate::snapshot::SuperVersion;
 use crate::space::Space;
 use crate::statistics::Counters;
+use crate::sweep::Sweeps;
 use crate::tree::{Inner, Writer};
 use crate::version::{
     CURRENT_TMP, FileContext, Manifest, ManifestState, ObsoleteFiles, Recovered, TableFile,
@@ -95,6 +96,7 @@ pub(crate) fn open(
             immutables: Vec::new(),
             version: Arc::new(version),
             floor: last_sequence,
+            sweeps: Arc::new(Sweeps::new(context.changes.clone())),
         }),
         structure: Mutex::new(()),
         visible: AtomicU64::new(last_sequence),

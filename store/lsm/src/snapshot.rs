@@ -15,6 +15,7 @@ use crate::key::Sequence;
 use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::salvage::Losses;
+use crate::sweep::Sweeps;
 use crate::table::Fetch;
 use crate::tombstone::Fragments;
 use crate::version::{TableFile, Version};
@@ -32,6 +33,8 @@ pub(crate) struct SuperVersion {
     /// Whoever reads this sees everything up to here, whatever it knows of visible sequences:
     /// tables taken in from outside are part of the version before their sequence is announced.
     pub(crate) floor: u64,
+    /// The same in all super versions of a tree.
+    pub(crate) sweeps: Arc<Sweeps>,
 }
 
 impl SuperVersion {
@@ -54,6 +57,7 @@ impl SuperVersion {
             immutables: Vec::new(),
             version: Arc::clone(&self.version),
             floor: self.floor,
+            sweeps: Arc::clone(&self.sweeps),
         }
     }
 }

@@ -36,7 +36,7 @@ use crate::statistics::{self, Counters, Statistics};
 use crate::version::{
     FileContext, Manifest, ManifestState, TableFile, Version, VersionEdit, manifest_name,
 };
-use crate::{Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim};
+use crate::{Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep};
 
 /// An open tree. Cloning is cheap; all clones are the same tree. The directory stays locked until
 /// the last clone, snapshot, iterator and job is gone.
@@ -220,6 +220,7 @@ impl Lsm {
     pub fn plan_brief(&self) -> Option<Job> {
         self.inner.check().ok()?;
         reclaim::rotate_if_due(&self.inner);
+        sweep::begin_if_due(&self.inner);
         job::plan_flush(&self.inner).or_else(|| job::plan_small_merge(&self.inner))
     }
 
@@ -436,6 +437,7 @@ impl Inner {
             immutables: immutables.cloned().collect(),
             version: old.version.clone(),
             floor: old.floor,
+            sweeps: Arc::clone(&old.sweeps),
         }));
         self.note_pressure();
         self.context.changes.note();
@@ -540,6 +542,7 @@ impl Inner {
                 immutables: immutables.cloned().collect(),
                 version: Arc::new(old.version.apply(&removed, &added)),
                 floor: old.floor.max(floor.unwrap_or(0)),
+                sweeps: Arc::clone(&old.sweeps),
             }));
         }
         if let Some(floor) = floor {

@@ -12,6 +12,7 @@ use tinykv_transaction::record::{Lock, Newest, Past, Value};
 use tinykv_transaction::{Command, Reader, Seen, Slot, Timestamp, decide, past_range};
 
 use crate::limits::ANSWER_BYTES_MAX;
+use crate::machine::is_garbage;
 use crate::raw::read::{Depth, Order, Unanswered, View};
 use crate::space;
 use crate::value::ValueError;
@@ -138,6 +139,7 @@ impl View<'_> {
         keys_max: usize,
     ) -> Result<Vec<(Bytes, Shown)>, Unanswered> {
         let mut newest = self.records(Kind::Newest, range, order)?;
+        let safe_point = self.machine_state()?.safe_point;
         // Locks matter on keys without a version, too. They are read no further than the keys: behind the last
         // one may stand what is left of all recent locks.
         let mut locks = self.records(Kind::Lock, range, order)?;
@@ -149,8 +151,12 @@ impl View<'_> {
                 Order::Reverse => heads.max(),
             };
             let Some(key) = next.cloned() else { break };
-            let (lock, version) = (locks.take(&key)?, newest.take(&key)?);
-            let shown = self.show(reader, &key, lock, version)?;
+            let shown = self.show(reader, &key, locks.record(&key), newest.record(&key))?;
+            if matches!(shown, Shown::Nothing) {
+                newest.mark_if_garbage(&key, safe_point);
+            }
+            locks.take(&key)?;
+            newest.take(&key)?;
             bytes += key.len();
             match &shown {
                 Shown::Nothing => continue,
@@ -262,6 +268,22 @@ struct Records {
 impl Records {
     fn key(&self) -> Option<&Bytes> {
         self.head.as_ref().map(|(key, _)| key)
+    }
+
+    /// Returns the next record without moving, if it is the one of this key.
+    fn record(&self, key: &Bytes) -> Option<Bytes> {
+        let head = self.head.as_ref().filter(|(next, _)| next == key);
+        head.map(|(_, record)| record.clone())
+    }
+
+    /// Reports the next record to the tree, if it is the one of this key and a compaction would drop it.
+    fn mark_if_garbage(&mut self, key: &Bytes, safe_point: Timestamp) {
+        if let Some(record) = self.record(key)
+            && let Some(iter) = &mut self.iter
+            && is_garbage(iter.key(), &record, || Some(safe_point))
+        {
+            iter.mark_garbage();
+        }
     }
 
     /// The next record, if it is the one of this key.

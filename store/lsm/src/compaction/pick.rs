@@ -17,8 +17,8 @@
 //! In a level the table that drags the least of the next level along. When nothing is over
 //! its target, tables with range tombstones or mostly deletes go down, so that what was deleted
 //! frees its space; and when nobody works, the levels above the last are emptied until they hold
-//! little beside it, for they may be newer versions of what is in it. Last of all, tables go through
-//! the compaction filter again, if somebody asked for that.
+//! little beside it, for they may be newer versions of what is in it. Last of all come the tables of a
+//! [sweep](crate::sweep), and those that are to go through the compaction filter again.
 //!
 //! What there is no room for on the disk is not chosen. Where room is short, tables with deletes go
 //! down before anything else.
@@ -275,25 +275,25 @@ fn pick_for_space(
         .find_map(|level| pick_in_level(version, options, targets, busy, level, |_| true))
 }
 
-/// A table older than the file of this number, to be compacted for the filter's sake alone: it goes
-/// down, or is written anew where it is in the last level.
-pub(crate) fn pick_old(
+/// Picks a table that is due for another reason than its level's size: one above the last level for which
+/// `goes_down` holds, or else one of the last level for which `is_rewritten` does.
+pub(crate) fn pick_wanted(
     version: &Version,
     options: &LsmOptions,
     busy: &[&Busy],
     room: u64,
-    before: u64,
+    goes_down: &dyn Fn(&TableFile) -> bool,
+    is_rewritten: &dyn Fn(&TableFile) -> bool,
 ) -> Option<Choice> {
-    let is_old = |file: &TableFile| file.meta().number < before;
     let targets = Targets {
         room,
         ..targets(version, options)
     };
     let last = version.level_count() - 1;
-    let above =
-        (0..last).find_map(|level| pick_in_level(version, options, &targets, busy, level, is_old));
+    let above = (0..last)
+        .find_map(|level| pick_in_level(version, options, &targets, busy, level, goes_down));
     above.or_else(|| {
-        let files = free(version.level(last), busy).filter(|file| is_old(file));
+        let files = free(version.level(last), busy).filter(|file| is_rewritten(file));
         let mut free = files.filter(|file| {
             let range = &file.meta().range;
             file.meta().size <= room && !busy.iter().any(|b| b.meets((last, last), range))

@@ -24,7 +24,18 @@ fn pick_old(
     busy: &[&Busy],
     before: u64,
 ) -> Option<Choice> {
-    super::pick_old(version, options, busy, u64::MAX, before)
+    pick_old_within(version, options, busy, u64::MAX, before)
+}
+
+fn pick_old_within(
+    version: &Version,
+    options: &LsmOptions,
+    busy: &[&Busy],
+    room: u64,
+    before: u64,
+) -> Option<Choice> {
+    let is_old = |file: &crate::version::TableFile| file.meta().number < before;
+    super::pick_wanted(version, options, busy, room, &is_old, &is_old)
 }
 
 fn pick_small(version: &Version, options: &LsmOptions, busy: &[&Busy]) -> Option<Choice> {
@@ -373,5 +384,5 @@ fn what_there_is_no_room_for_is_not_chosen() {
         pick_old(&version, &options, &[], 2).map(|c| numbers(&c)),
         Some(vec![1])
     );
-    assert!(super::pick_old(&version, &options, &[], 99, 2).is_none());
+    assert!(pick_old_within(&version, &options, &[], 99, 2).is_none());
 }

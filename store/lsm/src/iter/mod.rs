@@ -17,6 +17,7 @@ use crate::LsmError;
 use crate::key::{self, Kind};
 use crate::salvage::Losses;
 use crate::snapshot::Snapshot;
+use crate::sweep::SkipCounter;
 use crate::tombstone::Fragments;
 
 /// Old versions of a key that are stepped over; a seek passes the rest.
@@ -44,7 +45,7 @@ enum Position {
 #[derive(Debug)]
 pub struct Iter {
     /// Keeps the tables on disk until the iterator has opened them.
-    _snapshot: Snapshot,
+    snapshot: Snapshot,
     sequence: u64,
     merge: Merge,
     /// Range tombstones of everything merged, inside the bounds.
@@ -59,6 +60,7 @@ pub struct Iter {
     value: Bytes,
     /// What could not be read, where that is no error.
     losses: Option<Losses>,
+    skips: SkipCounter,
 }
 
 impl Iter {
@@ -71,7 +73,7 @@ impl Iter {
     ) -> Iter {
         Iter {
             sequence: snapshot.sequence().0,
-            _snapshot: snapshot,
+            snapshot,
             merge,
             tombstones,
             lower: Bytes::copy_from_slice(lower),
@@ -81,6 +83,7 @@ impl Iter {
             key: Vec::new(),
             value: Bytes::new(),
             losses: None,
+            skips: SkipCounter::default(),
         }
     }
 
@@ -193,6 +196,19 @@ impl Iter {
         self.value.clone()
     }
 
+    /// Reports that the caller skips the present key, and that the tree's
+    /// [compaction filter](crate::CompactionFilter) would drop it. A range in which reads skip many is compacted.
+    pub fn mark_garbage(&mut self) {
+        self.skips.live = self.skips.live.saturating_sub(1);
+        self.skips.has_garbage = true;
+        self.on_dead();
+    }
+
+    /// Counts a dead entry of `self.key`.
+    fn on_dead(&mut self) {
+        self.skips.on_dead(&self.key, &self.snapshot.state.sweeps);
+    }
+
     /// Stands on no key from now on; `self.key` stays for those who look from there.
     fn leave(&mut self, position: Position) {
         self.position = position;
@@ -211,6 +227,9 @@ impl Iter {
                     self.merge.seek(&key::encode(&self.key, 0, Kind::Delete))?;
                 }
                 _ => self.merge.step_over_versions()?,
+            }
+            if steps > 1 {
+                self.on_dead();
             }
         }
         Ok(())
@@ -233,8 +252,10 @@ impl Iter {
             if self.shows(sequence, kind) {
                 self.value = self.merge.value();
                 self.position = Position::AtForward;
+                self.skips.live += 1;
                 return Ok(true);
             }
+            self.on_dead();
             self.skip_versions()?;
         }
         Ok(false)
@@ -253,8 +274,12 @@ impl Iter {
             while self.merge.valid() && key::user(self.merge.key()) == self.key {
                 let (sequence, kind) =
                     key::split_trailer(self.merge.key()).unwrap_or((u64::MAX, 0));
-                if sequence <= self.sequence {
-                    newest = Some((sequence, kind, self.merge.value()));
+                if sequence <= self.sequence
+                    && newest
+                        .replace((sequence, kind, self.merge.value()))
+                        .is_some()
+                {
+                    self.on_dead();
                 }
                 self.merge.step()?;
             }
@@ -263,8 +288,10 @@ impl Iter {
             {
                 self.value = value;
                 self.position = Position::AtBackward;
+                self.skips.live += 1;
                 return Ok(true);
             }
+            self.on_dead();
         }
         Ok(false)
     }

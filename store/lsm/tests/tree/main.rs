@@ -25,4 +25,5 @@ mod rewrites;
 mod small_tables;
 mod space;
 mod statistics;
+mod sweeps;
 mod threads;

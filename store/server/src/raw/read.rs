@@ -255,6 +255,7 @@ impl View<'_> {
                 break;
             }
             let Some(value) = self.live(&iter.value(), &mut time)? else {
+                iter.mark_garbage();
                 continue;
             };
             match see(space.user_key(iter.key()), value) {

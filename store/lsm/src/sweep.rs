@@ -1,0 +1,186 @@
+//! Compacts the ranges in which reads step over many dead entries.
+//!
+//! The head of a queue is such a range: every read steps over the deletes of all earlier jobs, and they are too few
+//! bytes to cause a flush or a compaction. Iterators report what they skip. A range is *swept* once the skipped
+//! entries are as many as the compactions would read, so sweeps never cost much more than the reads that they
+//! replace. A sweep flushes the memtable, and moves everything older in the range to the last level.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_sync::Mutex;
+
+use crate::changes::Changes;
+use crate::range::KeyRange;
+use crate::tree::Inner;
+use crate::version::{TableFile, Version};
+
+/// An iterator reports after this many dead entries.
+const REPORT_ENTRIES: u64 = 256;
+
+/// Fewer skipped entries are never worth a flush. Workers look at a range each time it has gained as many.
+const SKIPPED_MIN: u64 = 256 * REPORT_ENTRIES;
+
+/// Least time between two sweeps: each ends a memtable early.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Ranges that are counted. Beyond it, the one with the lowest count is forgotten.
+const RANGES_MAX: usize = 16;
+
+/// The ranges of one tree in which reads skip entries, and its latest sweep.
+#[derive(Debug)]
+pub(crate) struct Sweeps {
+    /// A leaf: nothing is locked while this is.
+    state: Mutex<State>,
+    changes: Changes,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The highest count first.
+    skipped: Vec<Skipped>,
+    latest: Option<Sweep>,
+}
+
+/// The dead entries that reads have stepped over in a range.
+#[derive(Clone, Debug)]
+struct Skipped {
+    range: KeyRange,
+    entries: u64,
+    /// Whether only the compaction filter can remove some of them.
+    has_garbage: bool,
+}
+
+/// The compactions that one range needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Sweep {
+    range: KeyRange,
+    begun: Duration,
+    /// Entries up to this sequence go to the last level.
+    sequence: u64,
+    /// Tables of the last level with lower numbers go through the compaction filter again.
+    filter_before: u64,
+}
+
+/// Counts what one iterator steps over.
+#[derive(Debug, Default)]
+pub(crate) struct SkipCounter {
+    /// Entries that were of use.
+    pub(crate) live: u64,
+    dead: u64,
+    pub(crate) has_garbage: bool,
+    /// The key of the first report.
+    first: Option<Bytes>,
+}
+
+impl SkipCounter {
+    /// Counts a dead entry of `key`.
+    pub(crate) fn on_dead(&mut self, key: &[u8], sweeps: &Sweeps) {
+        self.dead += 1;
+        if self.dead.is_multiple_of(REPORT_ENTRIES) && self.dead > self.live {
+            self.report(key, sweeps);
+        }
+    }
+
+    #[cold]
+    fn report(&mut self, key: &[u8], sweeps: &Sweeps) {
+        let key = Bytes::copy_from_slice(key);
+        let first = self.first.get_or_insert_with(|| key.clone());
+        sweeps.add(Skipped {
+            range: KeyRange {
+                start: key.clone().min(first.clone()),
+                end: key.max(first.clone()),
+                end_excluded: false,
+            },
+            entries: REPORT_ENTRIES,
+            has_garbage: self.has_garbage,
+        });
+    }
+}
+
+impl Sweeps {
+    /// Returns the state of a tree whose workers wait for `changes`.
+    pub(crate) fn new(changes: Changes) -> Sweeps {
+        Sweeps {
+            state: Mutex::default(),
+            changes,
+        }
+    }
+
+    /// Returns the latest sweep. It wants no table once it is done.
+    pub(crate) fn latest(&self) -> Option<Sweep> {
+        self.state.lock().latest.clone()
+    }
+
+    fn add(&self, mut new: Skipped) {
+        let mut state = self.state.lock();
+        let mut largest = 0;
+        let range = new.range.clone();
+        for old in state.skipped.extract_if(.., |it| it.range.overlaps(&range)) {
+            largest = largest.max(old.entries);
+            new.range = new.range.hull(&old.range);
+            new.entries += old.entries;
+            new.has_garbage |= old.has_garbage;
+        }
+        let is_worth_a_look = new.entries / SKIPPED_MIN > largest / SKIPPED_MIN;
+        state.skipped.truncate(RANGES_MAX - 1);
+        let at = state.skipped.partition_point(|it| it.entries > new.entries);
+        state.skipped.insert(at, new);
+        drop(state);
+        if is_worth_a_look {
+            self.changes.note();
+        }
+    }
+}
+
+impl Sweep {
+    /// Returns whether a table above the last level has to go down.
+    pub(crate) fn moves(&self, file: &TableFile) -> bool {
+        file.meta().smallest_sequence <= self.sequence && file.meta().range.overlaps(&self.range)
+    }
+
+    /// Returns whether a table of the last level has to be written again.
+    pub(crate) fn rewrites(&self, file: &TableFile) -> bool {
+        file.meta().number < self.filter_before && file.meta().range.overlaps(&self.range)
+    }
+}
+
+/// Begins the sweep of the range in which most was skipped, if that is due.
+pub(crate) fn begin_if_due(inner: &Inner) {
+    let tree = inner.state();
+    let mut state = tree.sweeps.state.lock();
+    let is_due = |it: &Skipped| it.entries >= SKIPPED_MIN.max(cost(&tree.version, &it.range));
+    let Some(at) = state.skipped.iter().position(is_due) else {
+        return;
+    };
+    let begun = inner.context.env.now();
+    if (state.latest.as_ref()).is_some_and(|latest| begun < latest.begun + INTERVAL) {
+        return;
+    }
+    let skipped = state.skipped.remove(at);
+    state.latest = Some(Sweep {
+        range: skipped.range,
+        begun,
+        sequence: inner.visible.load(Ordering::Acquire),
+        filter_before: match skipped.has_garbage {
+            true => inner.next_file.load(Ordering::Relaxed),
+            false => 0,
+        },
+    });
+    drop(state);
+    inner.rotate();
+    tree.sweeps.changes.note();
+}
+
+/// Returns about how many entries a sweep reads: all of level 0 and of the level that it is merged into, and the
+/// tables of the range below that.
+fn cost(version: &Version, range: &KeyRange) -> u64 {
+    let base = (1..version.level_count()).find(|level| !version.level(*level).is_empty());
+    let is_read = |(level, file): &(usize, &Arc<TableFile>)| {
+        *level == 0 || Some(*level) == base || file.meta().range.overlaps(range)
+    };
+    let read = version.files().filter(is_read);
+    read.map(|(_, file)| file.meta().entries).sum()
+}
