@@ -122,6 +122,10 @@ impl Job {
             .sort_by(|one, other| one.start_key.cmp(&other.start_key));
         let files: Vec<_> = manifest::files(&whole).collect();
         self.place.check_files(&files).await?;
+        let damaged = self.place.damaged_files().await?;
+        if let Some(file) = files.iter().find(|it| damaged.contains(&it.sha256)) {
+            return Err(self.place.damaged(file));
+        }
         self.place
             .put(
                 &format!("backups/{}", manifest::id(self.timestamp)),
@@ -139,7 +143,7 @@ impl Job {
             self.place.read_manifest(UNFINISHED).await.ok().flatten(),
         ];
         let (found, cluster_id) = (
-            self.place.list("data").await?,
+            self.place.sound_files().await?,
             self.cluster.link.cluster_id(),
         );
         let parts = earlier

@@ -12,14 +12,15 @@
 //! | `backups/ID` | the line `tinykv backup FORMAT SHA256`, then a `Manifest` |
 //! | `unfinished` | the same for the parts that an interrupted backup has done |
 //! | `verified/ID` | empty; the backup was restored and compared |
-//! | `locks/…` | empty; a backup or a removal is under way |
+//! | `damaged/SHA256` | empty; the file of that name was found damaged, unless it was written again since |
+//! | `locks/…` | empty; a backup, a restore or a removal is under way |
 //!
 //! Files hold users' keys and values and nothing of the engine, so its formats can change freely.
 //!
 //! # What holds
 //!
 //! * A manifest is written last, after all its files were seen in the place (B1).
-//! * Files are removed only while no backup runs, and only if all manifests can be read.
+//! * Files are removed only while no backup or restore runs, and only if all manifests can be read.
 //! * Transactional keys are as of one timestamp, raw keys as of one snapshot for each region (B2).
 //!
 //! # Left out
@@ -32,6 +33,7 @@ pub mod manifest;
 
 #[cfg(feature = "cloud")]
 mod cloud;
+mod damage;
 mod lock;
 mod place;
 mod prune;

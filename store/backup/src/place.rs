@@ -177,28 +177,11 @@ impl Place {
         self.put(&format!("verified/{id}"), Bytes::new()).await
     }
 
-    /// Stores a file unless it is there. Returns the bytes written.
-    pub async fn write_file(&self, file: &File, contents: Bytes) -> Result<u64, Error> {
-        let name = format!("data/{}", file.sha256);
-        match self.store.head(&name.as_str().into()).await {
-            Ok(found) if found.size == file.size => Ok(0),
-            _ => self.put(&name, contents).await.map(|()| file.size),
-        }
-    }
-
     /// The contents of a file, unchecked.
     pub async fn read_file(&self, file: &File) -> Result<Bytes, Error> {
         self.get(&format!("data/{}", file.sha256))
             .await?
             .ok_or_else(|| self.missing(file))
-    }
-
-    /// The error for a file with other contents than its name says.
-    pub fn damaged(&self, file: &File) -> Error {
-        Error::Refused(format!(
-            "{}/data/{} is damaged: use another backup, and remove the file so that no later backup counts on it",
-            self.url, file.sha256
-        ))
     }
 
     /// Refuses files that are missing or have another size.
@@ -253,6 +236,16 @@ impl Place {
         match self.store.delete(&name.into()).await {
             Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("remove", name, &error)),
+        }
+    }
+
+    /// Returns the size and time of a file, if it is there.
+    pub(crate) async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
+        match self.store.head(&name.into()).await {
+            Ok(found) => Ok(Some(found)),
+            // S3 refuses instead, if the credentials may list only a part of the bucket.
+            Err(StoreError::NotFound { .. } | StoreError::PermissionDenied { .. }) => Ok(None),
+            Err(error) => Err(self.failed("read", name, &error)),
         }
     }
 

@@ -69,6 +69,12 @@ impl Place {
             for file in &pruned.files {
                 self.delete(&format!("data/{file}")).await?;
             }
+            let damaged = self.damaged_files().await?;
+            for mark in self.list("damaged").await?.keys() {
+                if !damaged.contains(mark) {
+                    self.delete(&format!("damaged/{mark}")).await?;
+                }
+            }
             Ok(pruned)
         };
         self.locked(Holder::Removal, Box::pin(work)).await

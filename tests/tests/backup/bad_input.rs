@@ -32,6 +32,15 @@ async fn wrong_places_and_damaged_backups_are_refused() {
     for line in ["restore b --to new/", "backup verify b"] {
         cluster.refused(line, &format!("{} is damaged", file.display()));
     }
+    assert_eq!(cluster.json("backup list b")[0]["is_damaged"], true);
+    let error = cluster.json("backup schedule")["error"].to_string();
+    assert!(error.contains("is damaged"), "{error}");
+    let written = cluster.json("backup create b --wait")["written_bytes"].clone();
+    assert_eq!(written, fs::metadata(&file).expect("it is there").len());
+    assert_eq!(cluster.json("restore b --dry-run")["equal"], 500);
+    assert_eq!(cluster.json("backup list b")[0]["is_damaged"], false);
+    cluster.json("backup keep b --last 1 --yes");
+
     fs::remove_file(&file).expect("removed");
     cluster.refused(
         "restore b --to new/",

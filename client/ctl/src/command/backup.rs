@@ -3,6 +3,7 @@
 mod create;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use serde::Serialize;
@@ -83,6 +84,8 @@ struct Summary {
     written_bytes: u64,
     is_one_moment: bool,
     is_verified: bool,
+    /// One of its files was found damaged, and has not been written again.
+    is_damaged: bool,
 }
 
 impl BackupCommand {
@@ -139,7 +142,8 @@ impl Removing {
 }
 
 impl Summary {
-    fn of(backup: &Manifest, verified: &[String]) -> Summary {
+    fn of(backup: &Manifest, verified: &[String], damaged: &BTreeSet<String>) -> Summary {
+        let is_damaged = manifest::files(backup).any(|file| damaged.contains(&file.sha256));
         let (id, sum) = (manifest::id(backup.timestamp), |of: fn(&File) -> u64| {
             manifest::files(backup).map(of).sum()
         });
@@ -152,7 +156,8 @@ impl Summary {
             stored_bytes: sum(|file| file.size),
             written_bytes: backup.written_bytes,
             is_one_moment: backup.is_one_moment,
-            is_verified: verified.contains(&id),
+            is_verified: verified.contains(&id) && !is_damaged,
+            is_damaged,
             id,
         }
     }
@@ -160,10 +165,11 @@ impl Summary {
 
 async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
     let (ids, verified) = (place.ids().await?, place.verified().await?);
+    let damaged = place.damaged_files().await?;
     let (mut summaries, mut outcome) = (Vec::new(), Ok(()));
     for id in ids {
         match place.manifest(Some(&id)).await {
-            Ok(backup) => summaries.push(Summary::of(&backup, &verified)),
+            Ok(backup) => summaries.push(Summary::of(&backup, &verified, &damaged)),
             Err(error) => outcome = Err(error.into()),
         }
     }
@@ -173,7 +179,7 @@ async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
 
 async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
     let (place, backup) = chosen.open().await?;
-    let summary = Summary::of(&backup, &place.verified().await?);
+    let summary = Summary::of(&backup, &place.verified().await?, &place.damaged_files().await?);
     let files = manifest::files(&backup).map(|file| ShownFile {
         id: file.sha256.clone(),
         family: file.family().as_str_name().to_lowercase(),
@@ -239,7 +245,10 @@ fn print(output: Output, summaries: &[Summary]) {
                 size(it.stored_bytes),
                 size(it.written_bytes),
                 word(it.is_one_moment),
-                word(it.is_verified),
+                match it.is_damaged {
+                    true => "DAMAGED".to_owned(),
+                    false => word(it.is_verified),
+                },
             ]
         },
     );

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use serde_json::json;
-use tinykv_backup::{Cluster, Pass, Restore, manifest};
+use tinykv_backup::{Cluster, Pass, Place, Restore, manifest};
 use tinykv_client::Timestamp;
 use tinykv_client::placement::Link;
 use tinykv_proto::backup::Manifest;
-use tinykv_proto::placement::BackupsRequest;
+use tinykv_proto::placement::{BackupResult, BackupsRequest};
 use tinykv_proto::placement::backups_request::Change;
 
 use super::Chosen;
@@ -29,7 +29,12 @@ pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure>
         pass(&restore, Pass::Write).await?;
         pass(&restore, Pass::Compare).await
     };
-    let (found, _) = playground::temporary(round_trip).await?;
+    let found = playground::temporary(round_trip).await;
+    if found.is_err() {
+        // The failure itself is the news for this caller.
+        let _status_may_miss_it = record_damage(&place, &backup, &global.link()).await;
+    }
+    let (found, _) = found?;
     let id = manifest::id(backup.timestamp);
     let (keys, checksum) = manifest::files(&backup).fold((0, 0), |(keys, sum), file| {
         (keys + file.keys, file.checksum.wrapping_add(sum))
@@ -42,9 +47,10 @@ pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure>
         )));
     }
     let marked = place.mark_verified(&id).await.map_err(Failure::from);
+    let verified = Change::VerifiedMs(Timestamp(backup.timestamp).unix_ms());
     for (command, outcome) in [
         ("backup list", marked),
-        ("status", record(&backup, &global.link()).await),
+        ("status", record(&backup, verified, &global.link()).await),
     ] {
         if let Err(failure) = outcome {
             output::note(&format!(
@@ -63,17 +69,30 @@ pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure>
     Ok(())
 }
 
-async fn record(backup: &Manifest, link: &Link) -> Result<(), Failure> {
+/// Has `status` show a damaged file of the backup, and the schedule write it again soon.
+async fn record_damage(place: &Place, backup: &Manifest, link: &Link) -> Result<(), Failure> {
+    let damaged = place.damaged_files().await?;
+    let Some(file) = manifest::files(backup).find(|it| damaged.contains(&it.sha256)) else {
+        return Ok(());
+    };
+    let result = BackupResult {
+        url: place.url().to_owned(),
+        at_ms: 0,
+        error: place.damaged(file).to_string(),
+    };
+    record(backup, Change::Result(result), link).await
+}
+
+async fn record(backup: &Manifest, change: Change, link: &Link) -> Result<(), Failure> {
     link.leader().await?;
     if link.cluster_id() != backup.cluster_id {
         return Err(Failure::Refused(
             "the backup is of another cluster".to_owned(),
         ));
     }
-    let change = Some(Change::VerifiedMs(Timestamp(backup.timestamp).unix_ms()));
     link.call_until_answered(BackupsRequest {
         header: None,
-        change,
+        change: Some(change),
     })
     .await?;
     Ok(())

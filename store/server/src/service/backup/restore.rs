@@ -77,7 +77,7 @@ impl Calls {
             self.shared.platform.backup_place(&request.url)?,
             request.file.clone().unwrap_or_default(),
         );
-        let (family, damaged) = (described.family(), place.damaged(&described));
+        let family = described.family();
 
         to.space = match family {
             Family::Transactional => self.check_cluster_version().map(|()| Space::Plain)?,
@@ -86,20 +86,22 @@ impl Calls {
             Family::KeyspaceRaw => Space::Keyspace,
         };
         let contents = place.read_file(&described).await?;
-        let blocks = self
-            .on_pool(move || Ok(file::blocks(&described, contents)))
-            .await?;
+        let same = described.clone();
+        let blocks = self.on_pool(move || Ok(file::blocks(&same, contents)));
+        let Some(blocks) = blocks.await? else {
+            return Err(place.mark_damaged(&described).await.into());
+        };
         let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
         let memtable_bytes = self.shared.platform.lsm().options().memtable_bytes_max;
         let mut batches = Batches::new(
             Arc::clone(&request),
-            blocks.ok_or_else(|| damaged.clone())?,
+            blocks,
             memtable_bytes,
         );
         loop {
             let batch;
             (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
-            let mut batch = batch.ok_or_else(|| damaged.clone())?;
+            let mut batch = batch.ok_or_else(|| place.damaged(&described))?;
             progress.resume_key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
             let inside = batch.partition_point(|pair| contains(&bounds, family, &pair.key));
             if inside == 0 || progress.tally.keys > 0 && self.shared.platform.now() > until {

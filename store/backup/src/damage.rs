@@ -1,0 +1,71 @@
+//! Marks the files that were found damaged, so that no later backup counts on them.
+//!
+//! A mark holds while it is not older than its file. So writing the file again ends it, also for credentials that may
+//! not delete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use object_store::ObjectMeta;
+use tinykv_proto::backup::File;
+
+use crate::{Error, Place};
+
+impl Place {
+    /// Returns the error for a file with other contents than its name says.
+    pub fn damaged(&self, file: &File) -> Error {
+        Error::Refused(format!(
+            "{}/data/{} is damaged: use another backup, and make a new one",
+            self.url(),
+            file.sha256
+        ))
+    }
+
+    /// Marks a file as damaged, and returns the error for it.
+    pub async fn mark_damaged(&self, file: &File) -> Error {
+        let (error, name) = (self.damaged(file), format!("damaged/{}", file.sha256));
+        match self.put(&name, Bytes::new()).await {
+            Ok(()) => error,
+            Err(unmarked) => Error::Refused(format!(
+                "{error} after removing the file, which cannot be marked: {unmarked}"
+            )),
+        }
+    }
+
+    /// Returns the names of the files that are marked as damaged.
+    pub async fn damaged_files(&self) -> Result<BTreeSet<String>, Error> {
+        let mut damaged = BTreeSet::new();
+        for (name, mark) in self.list("damaged").await? {
+            let file = self.head(&format!("data/{name}")).await?;
+            damaged.extend(file.is_some_and(|file| holds(&mark, &file)).then_some(name));
+        }
+        Ok(damaged)
+    }
+
+    /// Returns the files that are not marked as damaged, by name.
+    pub(crate) async fn sound_files(&self) -> Result<BTreeMap<String, ObjectMeta>, Error> {
+        let (mut files, damaged) = (self.list("data").await?, self.damaged_files().await?);
+        files.retain(|name, _| !damaged.contains(name));
+        Ok(files)
+    }
+
+    /// Stores a file unless it is there and not marked. Returns the bytes written.
+    pub async fn write_file(&self, file: &File, contents: Bytes) -> Result<u64, Error> {
+        let [name, mark_name] =
+            ["data", "damaged"].map(|folder| format!("{folder}/{}", file.sha256));
+        let Some(found) = self.head(&name).await? else {
+            return self.put(&name, contents).await.map(|()| file.size);
+        };
+        let mark = self.head(&mark_name).await?;
+        if found.size == file.size && mark.is_none_or(|mark| !holds(&mark, &found)) {
+            return Ok(0);
+        }
+        self.put(&name, contents).await?;
+        let _is_outdated_anyway = self.delete(&mark_name).await;
+        Ok(file.size)
+    }
+}
+
+fn holds(mark: &ObjectMeta, file: &ObjectMeta) -> bool {
+    mark.last_modified >= file.last_modified
+}
