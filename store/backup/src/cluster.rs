@@ -24,8 +24,8 @@ use crate::error::{Error, cause};
 /// How long one region or file may take. A dead store is noticed sooner, by its connection.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// How long attempts may fail in a row.
-const STALL_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long attempts may fail in a row. It outlasts a bucket that is away for a minute or two.
+const STALL_TIME_MAX: Duration = Duration::from_secs(180);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -94,24 +94,15 @@ impl Cluster {
     /// Has the store that leads the first region begin a backup. Returns that store.
     pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         self.refresh().await?;
-        let mut patience = Patience::default();
-        loop {
-            let attempt = async {
-                let store = self
-                    .refresh()
-                    .await?
-                    .first()
-                    .map_or(0, |it| it.leader.store_id);
-                Ok((
-                    store,
-                    answer_of(store, self.store(store)?.start(request.clone()).await)?,
-                ))
-            };
-            match attempt.await {
-                Err(error) => patience.wait(error).await?,
-                started => return started,
-            }
-        }
+        patiently(|| self.start_once(request)).await
+    }
+
+    /// The same without a second attempt.
+    pub async fn start_once(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
+        let regions = self.refresh().await?;
+        let store = regions.first().map_or(0, |it| it.leader.store_id);
+        let answer = self.store(store)?.start(request.clone()).await;
+        Ok((store, answer_of(store, answer)?))
     }
 
     /// The progress of the last backup that a store began.
@@ -197,7 +188,7 @@ pub(crate) struct Patience {
 
 impl Patience {
     pub(crate) async fn wait(&mut self, error: Error) -> Result<(), Error> {
-        let Error::Unavailable(reason) = error else {
+        let (Error::Unavailable(reason) | Error::Outage(reason)) = error else {
             return Err(error);
         };
         if self.since.get_or_insert_with(Instant::now).elapsed() > STALL_TIME_MAX {
@@ -208,6 +199,20 @@ impl Patience {
         }
         sleep(RETRY_INTERVAL).await;
         Ok(())
+    }
+}
+
+/// Repeats an attempt while its error may pass.
+pub(crate) async fn patiently<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut patience = Patience::default();
+    loop {
+        match attempt().await {
+            Err(error) => patience.wait(error).await?,
+            done => return done,
+        }
     }
 }
 

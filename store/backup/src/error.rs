@@ -11,6 +11,12 @@ pub enum Error {
     /// The same call may succeed later.
     #[error("{0}")]
     Unavailable(String),
+    /// The bucket does not answer, or asks for patience. The same call may succeed later.
+    #[error("{0}")]
+    Outage(String),
+    /// A backup, restore or removal that excludes this one is under way.
+    #[error("{0}")]
+    InUse(String),
 }
 
 impl From<CallError> for Error {

@@ -13,7 +13,7 @@ use tinykv_keys::Bounds;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
 use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
 
-use crate::cluster::{Cluster, Patience, Region, lengthy, no_leader};
+use crate::cluster::{Cluster, Patience, Region, lengthy, no_leader, patiently};
 use crate::lock::Holder;
 use crate::{Error, Moment, Place, manifest};
 
@@ -91,16 +91,13 @@ impl Job {
     /// Makes the backup. After an error there is none, and the next one keeps what this one wrote.
     pub async fn run(&self) -> Result<(), Error> {
         self.hold(HOLD_S).await;
-        let outcome = self
-            .place
-            .locked(Holder::Backup, Box::pin(self.write()))
-            .await;
+        let outcome = self.place.while_writing(Box::pin(self.write())).await;
         self.hold(0).await;
         outcome
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let reusable = self.reusable().await?;
+        let reusable = patiently(|| self.reusable()).await?;
         let is_one_moment = self.manifest.lock().is_one_moment;
         let moment = match is_one_moment {
             true => Moment::capture(&self.cluster, self.timestamp).await?,
@@ -116,6 +113,11 @@ impl Job {
             self.save().await;
             return exported;
         }
+        patiently(|| self.place.locked(Holder::Backup, self.finish())).await
+    }
+
+    /// Writes the manifest, if all its files are there.
+    async fn finish(&self) -> Result<(), Error> {
         let mut whole = self.manifest.lock().clone();
         whole
             .parts

@@ -281,10 +281,12 @@ impl Place {
             _ if self.dir.is_some() => "the path, its permissions and its free space",
             _ => "the bucket, its endpoint and its quota",
         };
-        Error::Refused(format!(
-            "cannot {verb} {}/{name} ({}): check {remedy}",
-            self.url,
-            cause(error)
-        ))
+        let (url, cause) = (&self.url, cause(error));
+        let sentence = format!("cannot {verb} {url}/{name} ({cause}): check {remedy}");
+        // The library retries the errors that may pass, and has no type for having given up.
+        match error.to_string().contains(" retries, max_retries: ") {
+            true => Error::Outage(sentence),
+            false => Error::Refused(sentence),
+        }
     }
 }

@@ -14,7 +14,7 @@ use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, Patience, lengthy, no_leader};
+use crate::cluster::{Cluster, Patience, lengthy, no_leader, patiently};
 use crate::{Error, Place, manifest};
 
 /// Regions are cut beforehand so that each gets about so many bytes of files.
@@ -59,7 +59,8 @@ impl Restore<'_> {
 
     /// Takes a pass. `advanced` hears of the bytes of each step and of all keys so far.
     pub async fn run(&self, pass: Pass, advanced: impl Fn(u64, u64)) -> Result<Tally, Error> {
-        self.place.check_files(&self.files()).await?;
+        let files = self.files();
+        patiently(|| self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
         if pass == Pass::Write {
             self.split().await?;

@@ -64,5 +64,10 @@ async fn backups_and_removals_exclude_each_other() {
     let backup = || place.locked(Holder::Backup, async { Ok(()) });
     assert!(place.locked(Holder::Removal, backup()).await.is_err());
     assert_eq!(place.locked(Holder::Backup, backup()).await, Ok(()));
+    let protected = |error| panic!("{error}");
+    let refused = place.while_reading(protected, place.remove(&removal)).await;
+    let refused = refused.expect("no removal runs").expect_err("it is read");
+    assert!(refused.to_string().starts_with("a restore is under way"));
+    assert_eq!(place.while_reading(protected, backup()).await, Ok(Ok(())));
     assert!(place.remove(&removal).await.is_ok());
 }

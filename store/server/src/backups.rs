@@ -171,8 +171,9 @@ impl Backup for Backups {
             self.begin(turn, request.get_ref(), None)
                 .await
                 .map_err(|error| match error {
-                    Error::Refused(sentence) => Status::failed_precondition(sentence),
                     Error::Unavailable(sentence) => Status::unavailable(sentence),
+                    // A bucket that is away at the start more likely has a wrong endpoint.
+                    error => Status::failed_precondition(error.to_string()),
                 })?;
         audit(&request, &format!("backup to {}", progress.url));
         Ok(Response::new(progress))

@@ -1,6 +1,7 @@
 //! Backup, restore and clone, by the command line, on clusters of real processes.
 
 mod bad_input;
+mod bucket;
 mod faults;
 mod moment;
 mod round_trip;

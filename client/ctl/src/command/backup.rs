@@ -114,6 +114,19 @@ impl Chosen {
     }
 }
 
+/// Does `work` while no removal can take a backup out of the place.
+pub(super) async fn while_reading(
+    place: &Place,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let unprotected = |error| {
+        output::note(&format!(
+            "a removal could take this backup while it is read: {error}"
+        ));
+    };
+    place.while_reading(unprotected, Box::pin(work)).await?
+}
+
 impl Removing {
     async fn run(self, removal: Removal, global: &Global) -> Result<(), Failure> {
         let place = Place::open(&self.place.url)?;
@@ -179,7 +192,11 @@ async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
 
 async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
     let (place, backup) = chosen.open().await?;
-    let summary = Summary::of(&backup, &place.verified().await?, &place.damaged_files().await?);
+    let summary = Summary::of(
+        &backup,
+        &place.verified().await?,
+        &place.damaged_files().await?,
+    );
     let files = manifest::files(&backup).map(|file| ShownFile {
         id: file.sha256.clone(),
         family: file.family().as_str_name().to_lowercase(),

@@ -4,7 +4,7 @@ use serde_json::json;
 use tinykv_backup::{Cluster, Pass, Restore, manifest};
 use tinykv_proto::backup::Tally;
 
-use super::backup::Chosen;
+use super::backup::{Chosen, while_reading};
 use super::progress::Progress;
 use super::{Failure, Global};
 use crate::output::{self, count, size};
@@ -43,8 +43,12 @@ impl RestoreCommand {
             prefix,
             new_prefix,
         };
-        let id = manifest::id(backup.timestamp);
-        let (found, _) = pass(&restore, Pass::Compare)
+        while_reading(&place, self.restore(&restore, global)).await
+    }
+
+    async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
+        let id = manifest::id(restore.manifest.timestamp);
+        let (found, _) = pass(restore, Pass::Compare)
             .await
             .map_err(|it| it.and("nothing was restored"))?;
         let Tally {
@@ -84,7 +88,7 @@ impl RestoreCommand {
         }
         let mut signals = Signals::listen()?;
         let written = tokio::select! {
-            written = pass(&restore, Pass::Write) => written,
+            written = pass(restore, Pass::Write) => written,
             () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
         };
         let which = match &restore.new_prefix[..] {

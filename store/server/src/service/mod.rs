@@ -161,6 +161,9 @@ impl Failed {
                 text: convert::text(&error),
                 region_error: Some(convert::error_to_proto(&error, asker)),
             }),
+            Failed::Refused(Refused::Backup(tinykv_backup::Error::Outage(text))) => {
+                Err(Status::unavailable(text))
+            }
             Failed::Refused(refused) => Ok(Told {
                 region_error: None,
                 text: refused.to_string(),

@@ -6,10 +6,10 @@ use tinykv_backup::{Cluster, Pass, Place, Restore, manifest};
 use tinykv_client::Timestamp;
 use tinykv_client::placement::Link;
 use tinykv_proto::backup::Manifest;
-use tinykv_proto::placement::{BackupResult, BackupsRequest};
 use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupResult, BackupsRequest};
 
-use super::Chosen;
+use super::{Chosen, while_reading};
 use crate::command::restore::pass;
 use crate::command::{Failure, Global};
 use crate::output::{self, count, size};
@@ -17,12 +17,16 @@ use crate::playground;
 
 pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
     let (place, backup) = chosen.open().await?;
+    while_reading(&place, verify(&place, &backup, global)).await
+}
+
+async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(), Failure> {
     let round_trip = async |link: Link| {
         let cluster = Cluster::new(link);
         let restore = Restore {
             cluster: &cluster,
-            place: &place,
-            manifest: &backup,
+            place,
+            manifest: backup,
             prefix: Bytes::new(),
             new_prefix: Bytes::new(),
         };
@@ -32,11 +36,11 @@ pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure>
     let found = playground::temporary(round_trip).await;
     if found.is_err() {
         // The failure itself is the news for this caller.
-        let _status_may_miss_it = record_damage(&place, &backup, &global.link()).await;
+        let _status_may_miss_it = record_damage(place, backup, &global.link()).await;
     }
     let (found, _) = found?;
     let id = manifest::id(backup.timestamp);
-    let (keys, checksum) = manifest::files(&backup).fold((0, 0), |(keys, sum), file| {
+    let (keys, checksum) = manifest::files(backup).fold((0, 0), |(keys, sum), file| {
         (keys + file.keys, file.checksum.wrapping_add(sum))
     });
     let came_back = found.equal + found.expired;
@@ -50,7 +54,7 @@ pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure>
     let verified = Change::VerifiedMs(Timestamp(backup.timestamp).unix_ms());
     for (command, outcome) in [
         ("backup list", marked),
-        ("status", record(&backup, verified, &global.link()).await),
+        ("status", record(backup, verified, &global.link()).await),
     ] {
         if let Err(failure) = outcome {
             output::note(&format!(

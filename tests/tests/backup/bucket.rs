@@ -1,0 +1,94 @@
+//! Backups in a bucket that misbehaves: a small stand-in for S3.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::{Arc, Mutex};
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use tokio::net::TcpListener;
+
+use super::{cluster, fill};
+
+const URL: &str = "s3://bucket/path";
+
+/// A bucket that allows no deletes.
+#[derive(Default)]
+struct Bucket {
+    /// The contents of each object, and the hour of its upload.
+    objects: BTreeMap<String, (Bytes, u32)>,
+    hour: u32,
+    /// The next uploads of data that are answered with 503.
+    refusals: u32,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
+    let bucket = Arc::new(Mutex::new(Bucket::default()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let credentials = format!(
+        "AWS_ENDPOINT_URL=http://{}\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n",
+        listener.local_addr().expect("it is bound")
+    );
+    let router = axum::Router::new().fallback(serve).with_state(Arc::clone(&bucket));
+    let mut server = tokio::task::JoinSet::new();
+    server.spawn(axum::serve(listener, router).into_future());
+    let cluster = cluster(1).await;
+    std::fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
+    fill(&cluster, 1).await;
+
+    // One more than a single request is sent.
+    bucket.lock().expect("no panic").refusals = 8;
+    let create = format!("backup create {URL} --wait");
+    assert_eq!(cluster.json(&create)["keys"], 500);
+    bucket.lock().expect("no panic").hour += 1;
+    assert_eq!(cluster.json(&create)["written_bytes"], 0);
+    assert_eq!(cluster.json(&format!("restore {URL} --dry-run"))["equal"], 500);
+}
+
+async fn serve(
+    State(bucket): State<Arc<Mutex<Bucket>>>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    let bucket = &mut *bucket.lock().expect("no panic");
+    let name = uri.path().trim_start_matches("/bucket").trim_start_matches('/');
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let prefix = parameters.find_map(|it| it.strip_prefix("prefix="));
+    match (method, prefix) {
+        (Method::POST | Method::DELETE, _) => StatusCode::FORBIDDEN.into_response(),
+        (Method::PUT, _) if bucket.refusals > 0 && name.contains("/data/") => {
+            bucket.refusals -= 1;
+            StatusCode::SERVICE_UNAVAILABLE.into_response()
+        }
+        (Method::PUT, _) => {
+            bucket.objects.insert(name.to_owned(), (body, bucket.hour));
+            [(header::ETAG, "\"1\"")].into_response()
+        }
+        (_, Some(prefix)) => {
+            let (prefix, mut list) = (prefix.replace("%2F", "/"), String::new());
+            for (key, (contents, hour)) in &bucket.objects {
+                if key.starts_with(&prefix) {
+                    write!(
+                        list,
+                        "<Contents><Key>{key}</Key><Size>{}</Size>\
+                         <LastModified>2026-01-01T{hour:02}:00:00Z</LastModified></Contents>",
+                        contents.len()
+                    )
+                    .expect("a string takes it");
+                }
+            }
+            format!("<ListBucketResult>{list}</ListBucketResult>").into_response()
+        }
+        _ => match bucket.objects.get(name) {
+            Some((contents, hour)) => {
+                let time = format!("Thu, 01 Jan 2026 {hour:02}:00:00 GMT");
+                ([(header::LAST_MODIFIED, time)], contents.clone()).into_response()
+            }
+            None => StatusCode::NOT_FOUND.into_response(),
+        },
+    }
+}
