@@ -40,25 +40,36 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
     macro_rules! build {
         ($builder:ident, $prefix:literal, $keys:expr) => {{
             variables.require(&url, &$keys)?;
-            let builder = $builder::new()
-                .with_url(&url)
-                .with_client_options(client)
-                .with_retry(retry);
-            let builder = variables
-                .of($prefix)
-                .fold(builder, |it, (key, value)| it.with_config(key, value));
-            Arc::new(
-                builder
+            let build = |client: ClientOptions| {
+                let builder = $builder::new()
+                    .with_url(&url)
+                    .with_client_options(client)
+                    .with_retry(retry.clone());
+                let settings = variables.of($prefix);
+                settings
+                    .fold(builder, |it, (key, value)| it.with_config(key, value))
                     .build()
-                    .map_err(|error| Error::Refused(format!("{url}: {error}")))?,
-            )
+            };
+            let built = build(client.clone()).or_else(|error| {
+                match build(client.with_no_system_certificates(true)) {
+                    Ok(store) if variables.has_plain_endpoint($prefix) => Ok(store),
+                    Ok(_) => Err(Error::Refused(format!(
+                        "{url} needs the system's root certificates: install the package ca-certificates"
+                    ))),
+                    Err(_) => Err(Error::Refused(format!("{url}: {error}"))),
+                }
+            });
+            Arc::new(built?)
         }};
     }
     Ok(match scheme {
         "s3" => build!(
             AmazonS3Builder,
             "AWS_",
-            ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE"]
+            [
+                "AWS_ACCESS_KEY_ID",
+                "AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN"
+            ]
         ),
         "gs" => build!(
             GoogleCloudStorageBuilder,
@@ -71,7 +82,7 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
             [
                 "AZURE_STORAGE_ACCOUNT_KEY",
                 "AZURE_STORAGE_SAS_KEY",
-                "AZURE_CLIENT_SECRET"
+                "AZURE_CLIENT_SECRET and AZURE_CLIENT_ID and AZURE_TENANT_ID"
             ]
         ),
     })
@@ -137,9 +148,19 @@ impl Variables {
         Ok(Variables(all))
     }
 
+    /// Returns whether the storage is reached without TLS.
+    fn has_plain_endpoint(&self, prefix: &str) -> bool {
+        self.0.iter().any(|(name, value)| {
+            name.starts_with(prefix) && name.contains("_ENDPOINT") && value.starts_with("http://")
+        })
+    }
+
+    /// Refuses variables with which the library would fall back to the machine's role without the opt-in. Each
+    /// of `keys` is enough; it names one variable, or several joined by " and ".
     fn require(&self, url: &str, keys: &[&str]) -> Result<(), Error> {
         let has_role = self.0.get(MACHINE_ROLE).is_some_and(|it| it == "true");
-        if has_role || keys.iter().any(|key| self.0.contains_key(*key)) {
+        let is_set = |key: &&str| key.split(" and ").all(|name| self.0.contains_key(name));
+        if has_role || keys.iter().any(is_set) {
             return Ok(());
         }
         Err(Error::Refused(format!(

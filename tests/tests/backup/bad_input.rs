@@ -15,6 +15,9 @@ async fn wrong_places_and_damaged_backups_are_refused() {
         "backup schedule s3://b?secret=x --every 1h",
         "takes no credentials",
     );
+    let credentials = "AWS_ENDPOINT_URL=http://127.0.0.1:1\nAWS_WEB_IDENTITY_TOKEN_FILE=token";
+    fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
+    cluster.refused("backup create s3://b", "AWS_ROLE_ARN");
     cluster.refused("restore nowhere", "nowhere/TINYKV is missing");
     let url = cluster.json("backup create b --wait")["url"].clone();
     other.refused(

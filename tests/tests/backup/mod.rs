@@ -22,10 +22,14 @@ async fn cluster(stores: usize) -> Cluster {
     let mut planned = Cluster::new(crate::binary(), 1, stores).expect("a plan");
     let credentials = planned.log_dir().join("credentials").display().to_string();
     for node in planned.nodes() {
-        planned
-            .site(node)
-            .environment
-            .push(("TINYKV_BACKUP_CREDENTIALS".to_owned(), credentials.clone()));
+        // The stores find no root certificates, as on a system without ca-certificates.
+        let variables = [
+            ("TINYKV_BACKUP_CREDENTIALS", credentials.as_str()),
+            ("SSL_CERT_FILE", "/dev/null"),
+            ("SSL_CERT_DIR", ""),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        planned.site(node).environment.extend(variables);
     }
     let cluster = scenario::start(planned).await.expect("it starts");
     split(&cluster.placements(), &["k1", "k2", "k3", "k4"], PATIENCE)
