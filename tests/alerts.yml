@@ -17,3 +17,18 @@ tests:
           - { labels: '{alertname="TinykvBackupOverdue"}', value: 1 }
           - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }
           - { labels: '{alertname="TinykvCertificateExpires"}', value: 1 }
+  # A new cluster: it begins after nine days, and its first backup fails.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x480 }
+      - { series: tinykv_backup_interval_seconds, values: _x216 21600+0x240 }
+      - { series: tinykv_backup_completed_timestamp_seconds, values: _x216 0+0x240 }
+      - { series: tinykv_backup_verified_timestamp_seconds, values: _x216 0+0x240 }
+      - { series: tinykv_backup_failed, values: _x216 0+0x24 1+0x216 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 9d12h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18d
+        exp_samples:
+          - { labels: '{alertname="TinykvBackupFailed"}', value: 1 }
+          - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }

@@ -40,12 +40,24 @@ groups:
         annotations:
           summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 30 days"
       - alert: TinykvBackupOverdue
-        expr: time() - max(tinykv_backup_completed_timestamp_seconds) > 2 * max(tinykv_backup_interval_seconds > 0)
+        expr: time() - max(tinykv_backup_completed_timestamp_seconds > 0) > 2 * max(tinykv_backup_interval_seconds > 0)
         for: 1h
         annotations:
           summary: "scheduled backups do not complete: see tinykv-ctl status"
+      - alert: TinykvBackupFailed
+        expr: max(tinykv_backup_failed) == 1
+        for: 15m
+        annotations:
+          summary: "the last backup failed, or was found damaged: see tinykv-ctl status"
       - alert: TinykvBackupNotVerified
-        expr: time() - max(tinykv_backup_verified_timestamp_seconds) > 8 * 86400
+        expr: max(tinykv_backup_verified_timestamp_seconds) == 0
+        for: 8d
+        labels:
+          verified: never
+        annotations:
+          summary: "no backup was verified in 8 days: run tinykv-ctl backup verify URL"
+      - alert: TinykvBackupNotVerified
+        expr: time() - max(tinykv_backup_verified_timestamp_seconds > 0) > 8 * 86400
         for: 1h
         annotations:
           summary: "no backup of the last 8 days is verified: run tinykv-ctl backup verify URL"

@@ -170,6 +170,11 @@ impl Collector for Figures {
             "Time of the newest verified backup; 0: none.",
             backups.verified_ms / 1000,
         )?;
+        gauge(
+            "tinykv_backup_failed",
+            "Whether there is a schedule, and the last backup failed or was found damaged.",
+            u64::from(!backups.url.is_empty() && !backups.error.is_empty()),
+        )?;
 
         Ok(())
     }

@@ -71,6 +71,15 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
         let text = format!("{count} of {total} regions lack a leader or some of their replicas");
         problems.push(Problem::new("replicas", text, "region list --incomplete"));
     }
+    // A backup by hand reports its failure to its caller.
+    if let Some(backups) = &overview.backups
+        && let Some(schedule) = &backups.schedule
+        && !backups.error.is_empty()
+    {
+        let text = format!("the last backup failed: {}", backups.error);
+        let arguments = format!("backup create {} --wait", schedule.url);
+        problems.push(Problem::new("backup", text, &arguments));
+    }
     problems
 }
 

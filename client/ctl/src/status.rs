@@ -89,6 +89,9 @@ pub(crate) struct Store {
     pub(crate) labels: Vec<String>,
     /// Whether its disk has no room for writes.
     pub(crate) is_out_of_space: bool,
+    /// For how long its disk has been stalled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stalled_ms: Option<u64>,
     /// Stores that cannot reach it, and what one of them met.
     pub(crate) unreachable_from: Vec<u64>,
     pub(crate) unreachable_reason: String,
@@ -368,6 +371,7 @@ fn store(status: &StoreStatus) -> Store {
             .map(|label| format!("{}={}", label.key, label.value))
             .collect(),
         is_out_of_space: status.is_out_of_space,
+        stalled_ms: status.stalled_ms,
         unreachable_from: status.unreachable_from.clone(),
         unreachable_reason: status.unreachable_reason.clone(),
         cluster_version_max: status.cluster_version_max,

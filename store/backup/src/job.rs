@@ -88,6 +88,14 @@ impl Job {
         Timestamp(self.timestamp).unix_ms()
     }
 
+    /// Checks that the place takes files.
+    pub async fn check(&self) -> Result<(), Error> {
+        match self.place.locked(Holder::Backup, async { Ok(()) }).await {
+            Err(Error::InUse(_)) => Ok(()),
+            checked => checked,
+        }
+    }
+
     /// Makes the backup. After an error there is none, and the next one keeps what this one wrote.
     pub async fn run(&self) -> Result<(), Error> {
         self.hold(HOLD_S).await;

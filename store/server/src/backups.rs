@@ -78,6 +78,7 @@ impl Backups {
                 let request = StartRequest {
                     url: schedule.url,
                     is_one_moment: schedule.is_one_moment,
+                    only_checks: false,
                 };
                 if let Err(error) = self
                     .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))
@@ -113,14 +114,26 @@ impl Backups {
 
     async fn run(&self, job: &Job, keep: Option<NonZeroUsize>) -> Result<(), Error> {
         let (url, outcome) = (job.progress().url, job.run().await);
-        if let (Ok(()), Some(keep)) = (&outcome, keep)
-            && let Err(error) =
-                async { Place::open(&url)?.remove(&Removal::AllBut(keep)).await }.await
-        {
-            tracing::warn!("old backups stay until the next one: {error}");
-        }
+        let removed = match (&outcome, keep) {
+            (Ok(()), Some(keep)) => {
+                let removal = async { Place::open(&url)?.remove(&Removal::AllBut(keep)).await };
+                removal.await.map(drop)
+            }
+            _ => Ok(()),
+        };
         self.report(url, job.time_ms(), outcome.as_ref().err())
             .await;
+        match removed {
+            Ok(()) => {}
+            Err(Error::InUse(reason)) => {
+                tracing::info!("old backups stay until the next one: {reason}")
+            }
+            // Without a URL the result leaves the time of the next backup as it is.
+            Err(error) => {
+                let error = Error::Refused(format!("it is whole, but older ones stay: {error}"));
+                self.report(String::new(), 0, Some(&error)).await;
+            }
+        }
         outcome
     }
 
@@ -163,18 +176,17 @@ impl Backups {
 #[tonic::async_trait]
 impl Backup for Backups {
     async fn start(&self, request: Request<StartRequest>) -> Result<Response<Progress>, Status> {
+        if request.get_ref().only_checks {
+            let job = Job::new(Arc::clone(&self.cluster), request.get_ref()).await;
+            job.map_err(status)?.check().await.map_err(status)?;
+            return Ok(Response::new(Progress::default()));
+        }
         let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
             let Progress { url, regions, regions_done, .. } = self.progress();
             Status::failed_precondition(format!("a backup to {url} is under way, at {regions_done} of {regions} regions: try again after it"))
         })?;
-        let progress =
-            self.begin(turn, request.get_ref(), None)
-                .await
-                .map_err(|error| match error {
-                    Error::Unavailable(sentence) => Status::unavailable(sentence),
-                    // A bucket that is away at the start more likely has a wrong endpoint.
-                    error => Status::failed_precondition(error.to_string()),
-                })?;
+        let progress = self.begin(turn, request.get_ref(), None).await;
+        let progress = progress.map_err(status)?;
         audit(&request, &format!("backup to {}", progress.url));
         Ok(Response::new(progress))
     }
@@ -216,6 +228,15 @@ impl Backup for Backups {
             .moment(request.into_inner())
             .await
             .map(Response::new)
+    }
+}
+
+/// Returns the status for a backup that cannot begin.
+fn status(error: Error) -> Status {
+    match error {
+        Error::Unavailable(sentence) => Status::unavailable(sentence),
+        // A bucket that is away at the start more likely has a wrong endpoint.
+        error => Status::failed_precondition(error.to_string()),
     }
 }
 

@@ -10,6 +10,7 @@ async fn wrong_places_and_damaged_backups_are_refused() {
     fill(&cluster, 1).await;
     cluster.refused("backup create .", "which is no backup");
     cluster.refused("backup create store-1.log/b", "check the path");
+    cluster.refused("backup schedule store-1.log/b --every 1h", "check the path");
     cluster.refused("backup create ftp://b", "give a directory, s3://");
     cluster.refused(
         "backup schedule s3://b?secret=x --every 1h",

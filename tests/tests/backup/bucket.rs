@@ -17,9 +17,10 @@ const URL: &str = "s3://bucket/path";
 /// A bucket that allows no deletes.
 #[derive(Default)]
 struct Bucket {
-    /// The contents of each object, and the hour of its upload.
+    /// The contents of each object, and the year of its upload.
     objects: BTreeMap<String, (Bytes, u32)>,
-    hour: u32,
+    /// Each upload takes a year, so the locks that stay behind have always expired.
+    uploads: u32,
     /// The next uploads of data that are answered with 503.
     refusals: u32,
 }
@@ -32,7 +33,9 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
         "AWS_ENDPOINT_URL=http://{}\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n",
         listener.local_addr().expect("it is bound")
     );
-    let router = axum::Router::new().fallback(serve).with_state(Arc::clone(&bucket));
+    let router = axum::Router::new()
+        .fallback(serve)
+        .with_state(Arc::clone(&bucket));
     let mut server = tokio::task::JoinSet::new();
     server.spawn(axum::serve(listener, router).into_future());
     let cluster = cluster(1).await;
@@ -43,9 +46,29 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
     bucket.lock().expect("no panic").refusals = 8;
     let create = format!("backup create {URL} --wait");
     assert_eq!(cluster.json(&create)["keys"], 500);
-    bucket.lock().expect("no panic").hour += 1;
     assert_eq!(cluster.json(&create)["written_bytes"], 0);
-    assert_eq!(cluster.json(&format!("restore {URL} --dry-run"))["equal"], 500);
+    assert_eq!(
+        cluster.json(&format!("restore {URL} --dry-run"))["equal"],
+        500
+    );
+
+    // A schedule that cannot remove old backups is a problem, until it is ended.
+    cluster.json(&format!("backup schedule {URL} --every 1h --keep 1"));
+    cluster.until(&["backup", "schedule"], |it| it.contains("older ones stay"));
+    for command in ["status", "doctor"] {
+        let output = cluster.ctl(&[command]);
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            !output.status.success() && text.contains("older ones stay"),
+            "{text}"
+        );
+    }
+    cluster.refused(
+        "backup schedule elsewhere --off",
+        "the schedule is for s3://",
+    );
+    cluster.json(&format!("backup schedule {URL} --off"));
+    cluster.until(&["status"], |_| true);
 }
 
 async fn serve(
@@ -55,7 +78,10 @@ async fn serve(
     body: Bytes,
 ) -> Response {
     let bucket = &mut *bucket.lock().expect("no panic");
-    let name = uri.path().trim_start_matches("/bucket").trim_start_matches('/');
+    let name = uri
+        .path()
+        .trim_start_matches("/bucket")
+        .trim_start_matches('/');
     let mut parameters = uri.query().unwrap_or_default().split('&');
     let prefix = parameters.find_map(|it| it.strip_prefix("prefix="));
     match (method, prefix) {
@@ -65,17 +91,20 @@ async fn serve(
             StatusCode::SERVICE_UNAVAILABLE.into_response()
         }
         (Method::PUT, _) => {
-            bucket.objects.insert(name.to_owned(), (body, bucket.hour));
+            bucket.uploads += 1;
+            bucket
+                .objects
+                .insert(name.to_owned(), (body, 2000 + bucket.uploads));
             [(header::ETAG, "\"1\"")].into_response()
         }
         (_, Some(prefix)) => {
             let (prefix, mut list) = (prefix.replace("%2F", "/"), String::new());
-            for (key, (contents, hour)) in &bucket.objects {
+            for (key, (contents, year)) in &bucket.objects {
                 if key.starts_with(&prefix) {
                     write!(
                         list,
                         "<Contents><Key>{key}</Key><Size>{}</Size>\
-                         <LastModified>2026-01-01T{hour:02}:00:00Z</LastModified></Contents>",
+                         <LastModified>{year}-01-01T00:00:00Z</LastModified></Contents>",
                         contents.len()
                     )
                     .expect("a string takes it");
@@ -84,8 +113,8 @@ async fn serve(
             format!("<ListBucketResult>{list}</ListBucketResult>").into_response()
         }
         _ => match bucket.objects.get(name) {
-            Some((contents, hour)) => {
-                let time = format!("Thu, 01 Jan 2026 {hour:02}:00:00 GMT");
+            Some((contents, year)) => {
+                let time = format!("01 Jan {year} 00:00:00 GMT");
                 ([(header::LAST_MODIFIED, time)], contents.clone()).into_response()
             }
             None => StatusCode::NOT_FOUND.into_response(),

@@ -164,14 +164,28 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
                 store.id
             ))
         });
+    let stalled = overview.stores.iter().filter(|it| it.stalled_ms.is_some());
+    let stalled = stalled.map(|it| {
+        format!(
+            "the disk of store {} hangs or crawls: check it, or replace the store",
+            it.id
+        )
+    });
     let (mut findings, lacking) = (
         each(
             "disks",
-            filling.collect(),
+            filling.chain(stalled).collect(),
             "none fills within a week at the recent rate",
         ),
         overview.regions_without_majority,
     );
+    let failed = overview.backups.error.iter();
+    let failed = failed.map(|error| format!("the last one failed: {error}"));
+    findings.extend(each(
+        "backups",
+        failed.collect(),
+        "none has failed since the last whole one",
+    ));
     findings.push(judge(
         "majorities",
         lacking == 0,

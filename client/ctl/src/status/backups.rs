@@ -13,7 +13,7 @@ pub(crate) struct Backups {
     completed_age_ms: Option<u64>,
     verified_age_ms: Option<u64>,
     /// Why the last backup failed.
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tinykv_backup::{Cluster, Place};
+use tinykv_backup::{Cluster, Error, Place};
 use tinykv_proto::backup::{self as pb, StartRequest};
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
@@ -32,10 +32,10 @@ pub(in crate::command) struct Create {
 #[derive(Debug, clap::Args)]
 pub(in crate::command) struct Schedule {
     /// The place of the backups [default: show the schedule]
-    #[arg(requires = "every")]
+    #[arg(requires = "change")]
     url: Option<String>,
     /// Interval, such as 30m, 6h or 1d; the first backup begins at once
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url")]
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url", group = "change")]
     every: Option<Duration>,
     /// Number of backups that stay in the place [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "url")]
@@ -44,7 +44,7 @@ pub(in crate::command) struct Schedule {
     #[arg(long, requires = "url")]
     one_moment: bool,
     /// End the schedule
-    #[arg(long, conflicts_with = "url")]
+    #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment"])]
     off: bool,
 }
 
@@ -54,6 +54,7 @@ impl Create {
         let request = StartRequest {
             url: url.clone(),
             is_one_moment: self.one_moment,
+            only_checks: false,
         };
         let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
         if !self.wait {
@@ -120,19 +121,21 @@ async fn watch(
 
 impl Schedule {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (cluster, url) = (Cluster::new(global.link()), self.url.as_deref());
+        let url = url.map(Place::url_of).transpose()?;
+        match (&url, self.off) {
+            (Some(url), false) => check_writable(&cluster, url).await?,
+            (Some(url), true) => check_scheduled(&cluster, url).await?,
+            (None, _) => {}
+        }
         let schedule = BackupSchedule {
-            url: self
-                .url
-                .as_deref()
-                .map(Place::url_of)
-                .transpose()?
-                .unwrap_or_default(),
+            url: url.filter(|_| !self.off).unwrap_or_default(),
             every_ms: u64::try_from(self.every.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
             keep: self.keep.unwrap_or(0),
             is_one_moment: self.one_moment,
         };
         let change = (self.off || self.url.is_some()).then_some(Change::Schedule(schedule));
-        let answer = global
+        let answer = cluster
             .link()
             .call_until_answered(BackupsRequest {
                 header: None,
@@ -142,5 +145,32 @@ impl Schedule {
         let backups = Backups::of(answer.status);
         global.show(&backups, &backups.to_string());
         Ok(())
+    }
+}
+
+/// Refuses a place to which the coordinating store cannot write. A store that is away is no reason to refuse.
+async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
+    let request = StartRequest {
+        url: url.to_owned(),
+        is_one_moment: false,
+        only_checks: true,
+    };
+    match cluster.start_once(&request).await {
+        Err(error @ Error::Refused(_)) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses to end the schedule of another place than the one that is named.
+async fn check_scheduled(cluster: &Cluster, url: &str) -> Result<(), Failure> {
+    let answer = cluster
+        .link()
+        .call_until_answered(BackupsRequest::default());
+    match answer.await?.status.and_then(|status| status.schedule) {
+        Some(schedule) if schedule.url != url => Err(Failure::Refused(format!(
+            "the schedule is for {}, not for {url}: `backup schedule --off` ends it",
+            schedule.url
+        ))),
+        _ => Ok(()),
     }
 }
