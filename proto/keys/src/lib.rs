@@ -36,4 +36,4 @@ mod limits;
 pub use bounds::{Asker, Bounds, OwnedBounds};
 pub use edges::{bootstrap_edges, bootstrap_regions, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
-pub use routing::{KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};
+pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};

@@ -71,6 +71,10 @@ pub enum KeyspaceMode {
     Transactional,
 }
 
+/// The keyspace of TinyKV's own short-lived records, such as the cursors of Redis's `SCAN`. It is the last there
+/// can be, and no client is given it.
+pub const INTERNAL_KEYSPACE: u32 = 0xFF_FFFF;
+
 /// The four bytes at the head of every key of a keyspace: the mode and the id, big-endian.
 ///
 /// `None` if the id needs more than three bytes.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use tinykv_client::Scan;
 use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
-use tinykv_keys::{KeyspaceMode, prefixed_key};
+use tinykv_keys::{INTERNAL_KEYSPACE, KeyspaceMode, prefixed_key};
 
 use super::command::Page;
 use super::glob;
@@ -17,9 +17,6 @@ use super::transact::{Scope, hand_over, told};
 
 /// Bytes of keys after which a page is cut.
 const PAGE_BYTES_MAX: usize = 1 << 20;
-
-/// The keyspace of cursors: the last there can be, which no client is given.
-const KEYSPACE: u32 = 0xFF_FFFF;
 
 /// How long a cursor is kept in the cluster, in milliseconds.
 const CURSOR_AGE_MAX_MS: u64 = 60 * 60 * 1_000;
@@ -103,7 +100,7 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
 
 /// A step on the record of a cursor.
 fn step(cursor: u64, change: Change) -> Step {
-    let key = prefixed_key(KeyspaceMode::Raw, KEYSPACE, &cursor.to_be_bytes());
+    let key = prefixed_key(KeyspaceMode::Raw, INTERNAL_KEYSPACE, &cursor.to_be_bytes());
     Step {
         key: Bytes::from(key.expect("the keyspace has three bytes")),
         when: When::Always,

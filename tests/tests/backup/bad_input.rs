@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use tinykv_cluster::resp::Connection;
+
 use super::{cluster, files, fill};
 
 #[tokio::test]
@@ -20,7 +22,12 @@ async fn wrong_places_and_damaged_backups_are_refused() {
     fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
     cluster.refused("backup create s3://b", "AWS_ROLE_ARN");
     cluster.refused("restore nowhere", "nowhere/TINYKV is missing");
-    let url = cluster.json("backup create b --wait")["url"].clone();
+    // The cursor is a record in the cluster, and no key of the backup.
+    let mut redis = Connection::open(&cluster.resp()[0]).expect("a connection");
+    redis.call(&["SCAN", "0"]).expect("a page");
+    let made = cluster.json("backup create b --wait");
+    assert_eq!(made["keys"], 500);
+    let url = &made["url"];
     other.refused(
         &format!("backup create {}", url.as_str().expect("a URL")),
         "backups of another cluster",

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_backup::file;
-use tinykv_proto::backup::{Pair, RestoreFileRequest};
+use tinykv_proto::backup::{File, Pair, RestoreFileRequest};
+
+use super::pairs::is_internal;
 
 /// Bytes of a batch, unless it has one pair. Its table fits a log entry even if it cannot be compressed.
 const BYTES_MAX: usize = 8 << 20;
@@ -56,11 +58,16 @@ impl Batches {
 }
 
 fn wanted(request: &RestoreFileRequest, mut pairs: Vec<Pair>) -> Vec<Pair> {
+    let family = request.file.as_ref().map(File::family).unwrap_or_default();
     pairs.retain_mut(|pair| {
         let Some(rest) = pair.key.strip_prefix(&request.prefix[..]) else {
             return false;
         };
         if request.prefix != request.new_prefix {
+            // Backups of older releases have such keys, and no other prefix fits them.
+            if is_internal(family, &pair.key) {
+                return false;
+            }
             pair.key = [&request.new_prefix, rest].concat().into();
         }
         pair.key >= request.start_key

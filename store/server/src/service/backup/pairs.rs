@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tinykv_backup::file::Writer;
-use tinykv_keys::Bounds;
 use tinykv_keys::engine::{self, Kind};
+use tinykv_keys::{Bounds, INTERNAL_KEYSPACE, KeyspaceMode, keyspace_prefix};
 use tinykv_lsm::Iter;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Family, Pair};
@@ -119,6 +119,9 @@ impl Pairs {
     }
 
     fn pair(&mut self, key: Bytes, record: Bytes) -> Result<Option<Pair>, Unanswered> {
+        if is_internal(self.family, &key) {
+            return Ok(None);
+        }
         if self.family != Family::Transactional {
             let value = StoredValue::decode(&record)?;
             let (is_live, expires_at_ms) = (
@@ -149,4 +152,10 @@ impl Pairs {
             },
         )
     }
+}
+
+/// Returns whether a key is one of TinyKV's own, which no backup needs.
+pub(super) fn is_internal(family: Family, key: &[u8]) -> bool {
+    let prefix = keyspace_prefix(KeyspaceMode::Raw, INTERNAL_KEYSPACE);
+    family == Family::KeyspaceRaw && prefix.is_some_and(|prefix| key.starts_with(&prefix))
 }
