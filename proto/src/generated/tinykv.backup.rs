@@ -93,6 +93,9 @@ pub struct StartRequest {
     pub url: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub is_one_moment: bool,
+    /// Only checks that this store can write to the place.
+    #[prost(bool, tag = "3")]
+    pub only_checks: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}
@@ -186,6 +189,9 @@ pub struct RestoreFileRequest {
     /// Otherwise the keys are only compared.
     #[prost(bool, tag = "7")]
     pub writes: bool,
+    /// Keys that have a value keep it, also if they get one during the call.
+    #[prost(bool, tag = "8")]
+    pub keeps_values: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreFileResponse {
@@ -209,7 +215,8 @@ pub struct Tally {
     /// Their time to live has ended since the backup.
     #[prost(uint64, tag = "3")]
     pub expired: u64,
-    /// Of a comparison: the cluster has the same value and expiry, or others.
+    /// Of a comparison: the cluster has the same value and expiry, or others. Of a write that keeps values,
+    /// `different` counts the keys that kept another one.
     #[prost(uint64, tag = "4")]
     pub equal: u64,
     #[prost(uint64, tag = "5")]

@@ -30,6 +30,8 @@ pub enum Pass {
     Compare,
     /// Writes their keys.
     Write,
+    /// Writes the keys that have no value when it reaches them.
+    Add,
 }
 
 /// The keys of a backup that begin with a prefix, on their way into a cluster.
@@ -62,7 +64,7 @@ impl Restore<'_> {
         let files = self.files();
         patiently(|| self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
-        if pass == Pass::Write {
+        if pass != Pass::Compare {
             self.split().await?;
         }
         let total = Mutex::new(Tally::default());
@@ -113,7 +115,8 @@ impl Restore<'_> {
             prefix: self.prefix.clone(),
             new_prefix: self.new_prefix.clone(),
             start_key: key.clone(),
-            writes: pass == Pass::Write,
+            writes: pass != Pass::Compare,
+            keeps_values: pass == Pass::Add,
         };
         let answer = self
             .cluster

@@ -65,6 +65,7 @@ const DROP_BODIES: u8 = 23;
 const DESTROY: u8 = 24;
 const LOCKING: u8 = 25;
 const INGEST: u8 = 26;
+const INGEST_NEW: u8 = 27;
 
 /// Why bytes are no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -110,10 +111,7 @@ impl Command {
                 put_len(out, writes.len());
                 writes.iter().for_each(|write| put_write(out, write));
             }
-            Operation::BatchDelete { keys } => {
-                out.put_u8(BATCH_DELETE);
-                put_list(out, keys);
-            }
+            Operation::BatchDelete { keys } => put_tagged_list(out, BATCH_DELETE, keys),
             Operation::DeleteRange { start, end } => {
                 out.put_u8(DELETE_RANGE);
                 put_bytes(out, start);
@@ -151,10 +149,7 @@ impl Command {
                 put_bytes(out, key);
                 put_bytes(out, stored);
             }
-            Operation::Remove { keys } => {
-                out.put_u8(REMOVE);
-                put_list(out, keys);
-            }
+            Operation::Remove { keys } => put_tagged_list(out, REMOVE, keys),
             Operation::Expire { key, ttl_ms } => {
                 out.put_u8(EXPIRE);
                 out.put_u64_le(*ttl_ms);
@@ -169,14 +164,9 @@ impl Command {
                 locking::put(out, command);
             }
             Operation::Percolator(command) => percolator::put(out, command),
-            Operation::DropBodies(keys) => {
-                out.put_u8(DROP_BODIES);
-                put_list(out, keys);
-            }
-            Operation::Ingest(tables) => {
-                out.put_u8(INGEST);
-                put_list(out, tables);
-            }
+            Operation::DropBodies(keys) => put_tagged_list(out, DROP_BODIES, keys),
+            Operation::Ingest(tables) => put_tagged_list(out, INGEST, tables),
+            Operation::IngestNew(tables) => put_tagged_list(out, INGEST_NEW, tables),
             Operation::Destroy { start, end } => {
                 out.put_u8(DESTROY);
                 put_bytes(out, start);
@@ -240,9 +230,9 @@ impl Command {
                 Operation::Percolator(command) => percolator::len(command),
                 Operation::Locking(command) => locking::len(command),
                 Operation::RaiseSafePoint(_) => 8,
-                Operation::DropBodies(list) | Operation::Ingest(list) => {
-                    4 + list.iter().map(bytes_len).sum::<usize>()
-                }
+                Operation::DropBodies(list)
+                | Operation::Ingest(list)
+                | Operation::IngestNew(list) => 4 + list.iter().map(bytes_len).sum::<usize>(),
             }
     }
 
@@ -299,6 +289,7 @@ impl Command {
             RAISE_SAFE_POINT => Operation::RaiseSafePoint(Timestamp(input.u64()?)),
             DROP_BODIES => Operation::DropBodies(input.list(Input::bytes)?),
             INGEST => Operation::Ingest(input.list(Input::bytes)?),
+            INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
             DESTROY => Operation::Destroy {
                 start: input.bytes()?,
                 end: input.bytes()?,
@@ -332,6 +323,11 @@ fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
 fn put_list(out: &mut BytesMut, list: &[Bytes]) {
     put_len(out, list.len());
     list.iter().for_each(|bytes| put_bytes(out, bytes));
+}
+
+fn put_tagged_list(out: &mut BytesMut, tag: u8, list: &[Bytes]) {
+    out.put_u8(tag);
+    put_list(out, list);
 }
 
 fn put_write(out: &mut BytesMut, write: &Write) {

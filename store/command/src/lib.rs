@@ -137,6 +137,9 @@ pub enum Operation {
     /// locked, or a transactional key has a lock or a version. May be proposed from cluster version
     /// [`Operation::INGEST_FROM`] on.
     Ingest(Vec<Bytes>),
+    /// The same, but none either if a raw key has a value. May be proposed from cluster version
+    /// [`Operation::INGEST_NEW_FROM`] on.
+    IngestNew(Vec<Bytes>),
 }
 
 impl Operation {
@@ -147,6 +150,9 @@ impl Operation {
 
     /// The first cluster version whose stores all know [`Operation::Ingest`].
     pub const INGEST_FROM: u32 = 5;
+
+    /// The first cluster version whose stores all know [`Operation::IngestNew`].
+    pub const INGEST_NEW_FROM: u32 = 6;
 
     /// As a command without a time, for another store.
     pub fn encode(self) -> Bytes {
@@ -179,6 +185,7 @@ impl Operation {
             | Operation::RaiseSafePoint(_)
             | Operation::Destroy { .. }
             | Operation::Ingest(_)
+            | Operation::IngestNew(_)
             | Operation::DropBodies(_) => Vec::new(),
         }
     }

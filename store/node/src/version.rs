@@ -10,10 +10,11 @@
 //! | version | first release | adds |
 //! | --- | --- | --- |
 //! | 1 | 8e0e971 | everything up to then |
-//! | 2 | the next one | what placement keeps of each process start, and the version itself |
-//! | 3 | the next one | log entries of several steps: transactions on the keys of one region; prefixes that are never split |
-//! | 4 | the next one | log entries and records of transactions over all regions; locks on raw keys; users and grants |
-//! | 5 | the next one | log entries that carry tables; a new format of tables needs a new version from here on |
+//! | 2 | 963b46b | what placement keeps of each process start, and the version itself |
+//! | 3 | 963b46b | log entries of several steps: transactions on the keys of one region; prefixes that are never split |
+//! | 4 | 963b46b | log entries and records of transactions over all regions; locks on raw keys; users and grants |
+//! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
+//! | 6 | the next one | log entries with tables that replace no value |
 //!
 //! # How the version is raised
 //!
@@ -33,7 +34,7 @@
 //! Fields of protobuf messages that older processes may skip need no version.
 
 /// The newest cluster version this program can work with.
-pub const CLUSTER_VERSION_MAX: u32 = 5;
+pub const CLUSTER_VERSION_MAX: u32 = 6;
 
 /// The version of clusters that say nothing of one.
 pub const CLUSTER_VERSION_MIN: u32 = 1;

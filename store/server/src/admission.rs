@@ -119,6 +119,7 @@ pub fn frees_space(operation: &Operation) -> bool {
         Operation::Put(_)
         | Operation::BatchPut(_)
         | Operation::Ingest(_)
+        | Operation::IngestNew(_)
         | Operation::CompareAndSwap { .. }
         | Operation::Increment { .. }
         | Operation::Append { .. }

@@ -3,6 +3,7 @@
 mod bad_input;
 mod bucket;
 mod faults;
+mod keep;
 mod moment;
 mod round_trip;
 mod s3;

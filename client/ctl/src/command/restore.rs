@@ -21,7 +21,7 @@ pub(super) struct RestoreCommand {
     /// Let the keys begin with this instead of --prefix
     #[arg(long, value_name = "PREFIX")]
     to: Option<String>,
-    /// Overwrite keys that have other values in the cluster
+    /// Overwrite keys that have other values in the cluster, or get them during the restore
     #[arg(long)]
     yes: bool,
     /// Only check the files and count
@@ -86,9 +86,10 @@ impl RestoreCommand {
                 count(different, "key")
             )));
         }
+        let write = if self.yes { Pass::Write } else { Pass::Add };
         let mut signals = Signals::listen()?;
         let written = tokio::select! {
-            written = pass(restore, Pass::Write) => written,
+            written = pass(restore, write) => written,
             () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
         };
         let which = match &restore.new_prefix[..] {
@@ -99,12 +100,19 @@ impl RestoreCommand {
             "{which} may be restored in part: --dry-run counts the rest, and the same command completes it"
         );
         let (written, seconds) = written.map_err(|it| it.and(&half))?;
+        if written.different > 0 {
+            output::note(&format!(
+                "clients wrote {} during the restore, and those values stay: --yes overwrites them",
+                count(written.different, "key")
+            ));
+        }
+        outcome["kept"] = written.different.into();
         outcome["seconds"] = seconds.into();
         global.show(
             &outcome,
             &format!(
                 "restored {} in {seconds:.1} s",
-                count(written.keys - written.expired, "key")
+                count(written.keys - written.expired - written.different, "key")
             ),
         );
         Ok(())

@@ -10,7 +10,7 @@ use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 use super::{advance, is_garbage, state};
 use crate::command::Reply;
 use crate::space;
-use crate::value::PlacementTime;
+use crate::value::{PlacementTime, StoredValue};
 
 /// Each table has to lie in one range of the region.
 pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusal> {
@@ -56,6 +56,33 @@ pub(super) fn carry_out(
     advance(now, context);
     tables.into_iter().for_each(|table| context.ingest(table));
     Ok(Reply::Stored(true))
+}
+
+/// Takes the tables in unless one of their raw keys has a value.
+pub(super) fn carry_out_if_new(
+    tables: Vec<Bytes>,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let mut keys = Vec::new();
+    for bytes in &tables {
+        let Ok(pairs) = TableImage::parse(bytes.clone()).and_then(|table| table.pairs()) else {
+            return Ok(Reply::Stored(false));
+        };
+        keys.extend(
+            pairs
+                .into_iter()
+                .map(|(key, _)| key)
+                .filter(|key| space::is_raw(key)),
+        );
+    }
+    // An expired value counts as none, because a compaction may have dropped it on another replica.
+    let time = state(context).time;
+    let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
+    match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
+        true => carry_out(tables, now, context),
+        false => Ok(Reply::Stored(false)),
+    }
 }
 
 /// Whether no key of a table of versions has a lock, or a version that a reader may need.

@@ -92,7 +92,9 @@ impl StateMachine for RawMachine {
             Operation::Transaction(transaction) => transaction.keys().try_for_each(inside),
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
-            Operation::Ingest(tables) => ingest::check(region, tables),
+            Operation::Ingest(tables) | Operation::IngestNew(tables) => {
+                ingest::check(region, tables)
+            }
             Operation::DropBodies(keys) => keys
                 .iter()
                 .try_for_each(|key| percolator::inside(region, key)),
@@ -237,6 +239,7 @@ impl StateMachine for RawMachine {
             Operation::Percolator(command) => return percolator::carry_out(&command, context),
             Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
             Operation::Ingest(tables) => return ingest::carry_out(tables, now, context),
+            Operation::IngestNew(tables) => return ingest::carry_out_if_new(tables, now, context),
             Operation::Destroy { start, end } => {
                 for range in space::transactional(region, &start, &end) {
                     context.delete_range(range);

@@ -81,6 +81,7 @@ pub(super) fn keys_written(operation: &Operation) -> u64 {
         | Operation::DeleteRange { .. }
         | Operation::Destroy { .. }
         | Operation::Ingest(_)
+        | Operation::IngestNew(_)
         | Operation::CompareAndSwap { .. }
         | Operation::Increment { .. }
         | Operation::Append { .. }

@@ -302,6 +302,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
         | Operation::Ingest(_)
+        | Operation::IngestNew(_)
         | Operation::Destroy { .. }
         | Operation::Put(_)
         | Operation::Delete { .. }

@@ -162,6 +162,8 @@ impl Backups {
                     new_prefix,
                     start_key,
                     writes,
+                    // The keys are new, so both ways write them all.
+                    keeps_values: self.net.now().as_micros().is_multiple_of(2),
                     ..Default::default()
                 };
                 let answer = self.net.call_by(Asker::Encoded, key, request).await?;

@@ -70,3 +70,19 @@ fn a_table_beyond_one_range_of_the_region_is_refused() {
         assert!(matches!(outcome, Outcome::DefinitelyNot(_)), "{outcome:?}");
     }
 }
+
+#[test]
+fn a_table_of_new_keys_replaces_no_value() {
+    let only_new = |keys| match ingest(keys) {
+        Operation::Ingest(tables) => Operation::IngestNew(tables),
+        other => unreachable!("{other:?}"),
+    };
+    let mut single = Single::open();
+    assert_eq!(single.operate(only_new(&["rk"])), Reply::Stored(true));
+    let data = single.engine.data.clone();
+    assert_eq!(
+        single.operate(only_new(&["rc", "rk"])),
+        Reply::Stored(false)
+    );
+    assert_eq!(single.engine.data, data);
+}

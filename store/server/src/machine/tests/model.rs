@@ -170,6 +170,7 @@ impl Model {
             | Operation::RaiseSafePoint(_)
             | Operation::DropBodies(_)
             | Operation::Ingest(_)
+            | Operation::IngestNew(_)
             | Operation::Destroy { .. } => {
                 unreachable!("situations test them, not sequences")
             }

@@ -65,7 +65,7 @@ impl Calls {
 }
 
 /// The newest committed values of the keys.
-fn look_up(
+pub(super) fn look_up(
     view: &View<'_>,
     family: Family,
     space: Space,

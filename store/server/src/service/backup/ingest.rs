@@ -12,7 +12,7 @@ use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Change, Newest, Value, Version};
 
-use super::restore::is_expired;
+use super::restore::{Existing, is_expired};
 use crate::command::{Operation, Reply};
 use crate::raw::plan;
 use crate::service::call::Destination;
@@ -30,9 +30,16 @@ impl Calls {
         &self,
         to: &Destination,
         family: Family,
+        existing: Existing,
         pairs: Arc<[Pair]>,
     ) -> Result<bool, Failed> {
-        if self.shared.told.cluster_version() < Operation::INGEST_FROM {
+        // A table of versions never replaces one.
+        let is_careful = existing == Existing::Kept && family != Family::Transactional;
+        let (operation, version): (fn(_) -> _, _) = match is_careful {
+            true => (Operation::IngestNew, Operation::INGEST_NEW_FROM),
+            false => (Operation::Ingest, Operation::INGEST_FROM),
+        };
+        if self.shared.told.cluster_version() < version {
             return Ok(false);
         }
         let reply = match family {
@@ -46,7 +53,8 @@ impl Calls {
                         PlacementTime(0)
                     },
                 );
-                let tables = self.build(move || vec![values(&pairs, space, now)]).await?;
+                let records = move || vec![values(&pairs, space, now)];
+                let tables = self.build(operation, records).await?;
                 self.write(&to.target, tables, now, to.deadline).await?
             }
             Family::Transactional => {
@@ -58,7 +66,7 @@ impl Calls {
                     .enter(to.target.region, keys, start.next());
                 let timestamp = commit.timestamp();
                 let tables = self
-                    .build(move || versions(&pairs, start, timestamp))
+                    .build(operation, move || versions(&pairs, start, timestamp))
                     .await?;
                 self.write_commit(
                     &to.target,
@@ -83,6 +91,7 @@ impl Calls {
 
     async fn build(
         &self,
+        operation: fn(Vec<Bytes>) -> Operation,
         records: impl FnOnce() -> Vec<Records> + Send + 'static,
     ) -> Result<Operation, Failed> {
         let platform = &self.shared.platform;
@@ -101,7 +110,7 @@ impl Calls {
                         .clone(),
                 );
             }
-            Ok(plan::within_limit(Operation::Ingest(tables))?)
+            Ok(plan::within_limit(operation(tables))?)
         })
         .await
     }

@@ -4,6 +4,7 @@
 //! `restore` is the way back: it reads `batches`, to `compare` them or to `ingest` them, and where a region refuses a
 //! table, to `overwrite` key by key.
 
+mod add;
 mod batches;
 mod compare;
 mod export;

@@ -1,5 +1,6 @@
 //! Restores pairs by ordinary writes, which wait for locks and keep replaced versions for their readers.
 
+use bytes::Bytes;
 use tinykv_proto::backup::Pair;
 use tinykv_proto::kvrpcpb::ResolveLockRequest;
 use tinykv_transaction::Timestamp;
@@ -34,10 +35,11 @@ impl Calls {
         &self,
         to: &Destination,
         pairs: &[Pair],
+        action: fn(Bytes) -> Action,
     ) -> Result<(), Failed> {
         let mutation = |pair: &Pair| Mutation {
             key: pair.key.clone(),
-            action: Action::Put(pair.value.clone()),
+            action: action(pair.value.clone()),
             check: Check::Conflicts,
             assertion: None,
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_backup::{add, contains, file};
 use tinykv_proto::backup::{Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
+use tinykv_transaction::command::Action;
 
 use super::batches::Batches;
 use crate::checks::RegionError;
@@ -21,6 +22,13 @@ use crate::value::PlacementTime;
 pub(super) const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// A call ends after this time, so that its caller sees progress.
 const CALL_TIME: Duration = Duration::from_secs(20);
+
+/// The fate of a key that has a value when the restore reaches it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Existing {
+    Replaced,
+    Kept,
+}
 
 /// How far a call has come, however it ends.
 #[derive(Default)]
@@ -93,11 +101,7 @@ impl Calls {
         };
         let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
         let memtable_bytes = self.shared.platform.lsm().options().memtable_bytes_max;
-        let mut batches = Batches::new(
-            Arc::clone(&request),
-            blocks,
-            memtable_bytes,
-        );
+        let mut batches = Batches::new(Arc::clone(&request), blocks, memtable_bytes);
         loop {
             let batch;
             (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
@@ -111,7 +115,11 @@ impl Calls {
             check(family, to.space, &batch)?;
             match request.writes {
                 true => {
-                    self.write_batch(&to, family, batch.into(), progress)
+                    let existing = match request.keeps_values {
+                        true => Existing::Kept,
+                        false => Existing::Replaced,
+                    };
+                    self.write_batch(&to, family, existing, batch.into(), progress)
                         .await?
                 }
                 false => {
@@ -136,13 +144,14 @@ impl Calls {
         &self,
         to: &Destination,
         family: Family,
+        existing: Existing,
         batch: Arc<[Pair]>,
         progress: &mut Progress,
     ) -> Result<(), Failed> {
         let (brief, now) = (self.briefly(to), self.time());
         if self
             .until_admitted(&brief, || {
-                self.ingest_pairs(&brief, family, Arc::clone(&batch))
+                self.ingest_pairs(&brief, family, existing, Arc::clone(&batch))
             })
             .await?
         {
@@ -151,17 +160,22 @@ impl Calls {
         }
         for part in batch.chunks(KEYS_MAX) {
             let (to, now) = (self.briefly(to), self.time());
-            match family {
-                Family::Transactional => {
-                    self.until_admitted(&to, || self.commit_pairs(&to, part))
-                        .await?
+            let mut tally = count(part, now);
+            match (existing, family) {
+                (Existing::Kept, _) => {
+                    let add = || self.add_pairs(&to, family, part);
+                    tally.different = self.until_admitted(&to, add).await?;
+                }
+                (_, Family::Transactional) => {
+                    let commit = || self.commit_pairs(&to, part, Action::Put);
+                    self.until_admitted(&to, commit).await?;
                 }
                 _ => {
                     self.until_admitted(&to, || self.put_pairs(&to, part))
                         .await?
                 }
             }
-            progress.pass(part, &count(part, now));
+            progress.pass(part, &tally);
         }
         Ok(())
     }

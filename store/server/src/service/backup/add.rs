@@ -1,0 +1,110 @@
+//! Restores pairs by conditional writes, which replace no value.
+
+use std::sync::Arc;
+
+use tinykv_proto::backup::{Family, Pair};
+use tinykv_transaction::command::Action;
+
+use super::compare::look_up;
+use super::restore::is_expired;
+use crate::command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use crate::command::{Condition, NewExpiry, Operation};
+use crate::limits::Refused;
+use crate::raw::plan;
+use crate::raw::read::View;
+use crate::service::call::Destination;
+use crate::service::read::First;
+use crate::service::{Calls, Failed};
+use crate::value::PlacementTime;
+
+impl Calls {
+    /// Writes the pairs whose keys have no value. Returns how many keys have another value afterwards.
+    pub(super) async fn add_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: &[Pair],
+    ) -> Result<u64, Failed> {
+        let pairs: Arc<[Pair]> = pairs.into();
+        let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
+        let has_transactions = self.shared.told.cluster_version() >= Operation::TRANSACTION_FROM;
+        match family {
+            _ if absent.is_empty() => {}
+            // A key that has got a value since the look fails the commit, and the caller tries again.
+            Family::Transactional => self.commit_pairs(to, &absent, Action::Insert).await?,
+            _ if has_transactions => self.put_if_absent(to, absent).await?,
+            _ => self.put_each_if_absent(to, absent).await?,
+        }
+        Ok(self.compare_pairs(to, family, pairs).await?.different)
+    }
+
+    async fn absent_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: Arc<[Pair]>,
+    ) -> Result<Vec<Pair>, Failed> {
+        let space = to.space;
+        let read = move |view: &View<'_>| {
+            let found = pairs.iter().zip(look_up(view, family, space, &pairs)?);
+            let absent = found.filter(|(pair, value)| {
+                !is_expired(pair, view.now)
+                    && value.as_ref().is_none_or(|it| it.expired_at(view.now))
+            });
+            Ok(absent.map(|(pair, _)| pair.clone()).collect())
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |_, _| {},
+        )
+        .await
+    }
+
+    async fn put_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+        let step = |pair: Pair| Step {
+            key: pair.key,
+            when: When::IfAbsent,
+            change: Change::Put {
+                payload: pair.value,
+                expiry: match pair.expires_at_ms {
+                    0 => NextExpiry::Never,
+                    at => NextExpiry::At(PlacementTime(at)),
+                },
+            },
+            tells_payload: false,
+        };
+        let transaction = Transaction {
+            expected: Vec::new(),
+            steps: pairs.into_iter().map(step).collect(),
+        };
+        match self.transact(to, transaction).await? {
+            Transacted::Done(_) => Ok(()),
+            Transacted::Unexpected | Transacted::TooLong => Err(Refused::AnswerTooLong.into()),
+        }
+    }
+
+    /// The same for a cluster version without transactions.
+    async fn put_each_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+        let (now, mut writes) = (self.time(), Vec::new());
+        for pair in &pairs {
+            let ttl_ms = match pair.expires_at_ms {
+                0 => 0,
+                at => at.saturating_sub(now.0).max(1),
+            };
+            let expiry = NewExpiry::After { ttl_ms };
+            let put = plan::put_if(
+                to.space,
+                &pair.key,
+                &pair.value,
+                Condition::IfAbsent,
+                expiry,
+            )?;
+            writes.push(self.change(to, put));
+        }
+        futures::future::try_join_all(writes).await.map(drop)
+    }
+}

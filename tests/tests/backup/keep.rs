@@ -1,0 +1,31 @@
+//! A restore without `--yes` replaces nothing that is written after it has counted.
+
+use tinykv_backup::{Cluster, Pass, Place, Restore};
+use tinykv_client::Bytes;
+use tinykv_client::placement::Link;
+
+use super::{PATIENCE, cluster, fill};
+
+#[tokio::test]
+async fn values_that_appear_before_the_writing_pass_stay() {
+    let cluster = cluster(1).await;
+    fill(&cluster, 1).await;
+    cluster.done(&["txn", "put", "t1", "old", "t2", "old"]);
+    let url = cluster.json("backup create b --wait")["url"].clone();
+    cluster.done(&["put", "new/k250", "client"]);
+    cluster.done(&["txn", "put", "new/t1", "client"]);
+
+    let place = Place::open(url.as_str().expect("a URL")).expect("a place");
+    let restore = Restore {
+        cluster: &Cluster::new(Link::new(&cluster.placements(), PATIENCE)),
+        manifest: &place.manifest(None).await.expect("a backup"),
+        place: &place,
+        prefix: Bytes::new(),
+        new_prefix: Bytes::from("new/"),
+    };
+    let written = restore.run(Pass::Add, |_, _| {}).await.expect("restored");
+    assert_eq!((written.keys, written.different), (502, 2));
+    assert!(cluster.done(&["get", "new/k250"]).contains("client"));
+    assert!(cluster.done(&["txn", "get", "new/t1"]).contains("client"));
+    assert_eq!(cluster.json("restore b --to new/ --dry-run")["equal"], 500);
+}
