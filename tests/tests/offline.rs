@@ -148,3 +148,62 @@ fn one_store_of_three_goes_on_when_the_others_are_lost() {
     });
     assert_eq!(site.cluster.done(&["export"]), expected);
 }
+
+#[test]
+fn transactional_keys_are_exported_and_imported() {
+    let mut cluster = Cluster::new(crate::binary(), 1, 1).expect("a plan");
+    cluster.start_stores(1);
+    let long = "x".repeat(5_000);
+    cluster.done(&["put", "raw", "1"]);
+    cluster.done(&["txn", "put", "alice", "old", "gone", "1", "zoe", &long]);
+    cluster.done(&["txn", "put", "alice", "=90"]);
+    cluster.done(&["txn", "del", "gone"]);
+    let expected = format!("alice\t=90\nzoe\t{long}\n");
+    let export = |cluster: &Cluster, flags: &[&str], records: &str, left_out: &str| {
+        let output = cluster.ctl(&[&["export"], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), records);
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(left_out),
+            "{output:?}"
+        );
+    };
+    export(
+        &cluster,
+        &[],
+        "raw\t1\n",
+        "not exported: the transactional keys",
+    );
+
+    let file = cluster.log_dir().join("all.csv.gz");
+    let file = file.to_string_lossy();
+    export(
+        &cluster,
+        &["--txn", "--file", &file, "-o", "table"],
+        "",
+        "formulas: 1;",
+    );
+    cluster.done(&["txn", "del", "alice", "zoe"]);
+    cluster.done(&["import", "--txn", &file]);
+    export(
+        &cluster,
+        &["--txn"],
+        &expected,
+        "not exported: the raw keys",
+    );
+
+    cluster.kill_all().expect("killed");
+    let dir = cluster.data_dir(Node::Store(0)).to_string_lossy();
+    export(
+        &cluster,
+        &["--data-dir", &dir],
+        "raw\t1\n",
+        "not exported: the transactional keys",
+    );
+    export(
+        &cluster,
+        &["--data-dir", &dir, "--txn"],
+        &expected,
+        "not exported: the raw keys",
+    );
+}

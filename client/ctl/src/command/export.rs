@@ -5,32 +5,39 @@
 //! is there exactly once. What comes out goes into `import` as it is and comes out of it again
 //! byte for byte, with the moment it expires.
 //!
-//! With `--data-dir` the records are those of a store that does not run (`stopped`).
+//! With `--txn` the records are the transactional keys, all read at one timestamp (`live`). With
+//! `--data-dir` the records are those of a store that does not run (`stopped`).
 
+mod live;
+mod sink;
 mod stopped;
 
-use std::fs::{File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 
-use tempfile::NamedTempFile;
-use tinykv_client::{ExpiryScan, Scan};
+use serde::Serialize;
 
+use self::sink::Sink;
+use super::key_kind::KeyKind;
 use super::progress::{Moved, Progress};
 use super::{Failure, Global, data};
 use crate::output::{self, Output};
-use crate::records::{Moment, RecordFormat};
+use crate::records::{Encoder, FileFormat, Moment, RecordFormat, Writer};
 
 /// Bytes collected before they are written.
 const WRITE_BYTES: usize = 256 << 10;
 
+const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
+const RAW_LEFT_OUT: &str = "the raw keys; export them without --txn";
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An import restores exported records byte for byte. During concurrent writes, an export is not a \
-snapshot of the whole range: each page of up to 1,024 records is a snapshot of its region.
+An import restores exported records byte for byte. During concurrent writes, an export of raw keys is not \
+a snapshot of the whole range: each page of up to 1,024 records is a snapshot of its region. An export with \
+--txn is a snapshot. Keys of the other kind are left out, and the export says so.
 
-A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only.
+A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
+a cell that a spreadsheet would take for a formula gets a leading apostrophe, which import removes.
 
 --data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
 skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
@@ -38,26 +45,63 @@ several stores to get all regions.")]
 pub(crate) struct Export {
     #[command(flatten)]
     range: data::Range,
-    /// File to write, which appears once it is complete; - for standard output [default: -]
+    /// File to write, compressed if it ends in .gz or .zst; - for standard output [default: -]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Overwrite an existing file
     #[arg(long, requires = "file")]
     yes: bool,
-    /// Format of the records [default: by the file's name (.jsonl, .csv), else tsv]
+    /// Format of the records [default: by the file's name (.jsonl, .json, .csv), else tsv]
     #[arg(long, value_enum, value_name = "FORMAT")]
     records: Option<RecordFormat>,
+    /// Write CSV cells unchanged, even if a spreadsheet would take them for formulas
+    #[arg(long)]
+    no_formula_guard: bool,
+    #[command(flatten)]
+    kind: KeyKind,
     /// Read the data directory of a stopped store instead of the cluster
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
     data_dir: Option<PathBuf>,
+}
+
+/// The summary of an export.
+#[derive(Debug, Default, Serialize)]
+struct Exported {
+    #[serde(flatten)]
+    moved: Moved,
+    /// The number of CSV cells that got a leading apostrophe.
+    #[serde(skip_serializing_if = "is_zero")]
+    guarded_cells: u64,
+    /// Descriptions of the data that the file does not hold.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<String>,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
+}
+
+impl Exported {
+    /// Prints how the file differs from the stored data.
+    fn warn(&self) {
+        if self.guarded_cells > 0 {
+            output::note(&format!(
+                "cells that got a leading apostrophe, so that spreadsheets do not take them for \
+                 formulas: {}; import removes it, and --no-formula-guard leaves it out",
+                self.guarded_cells
+            ));
+        }
+        for what in &self.left_out {
+            output::note(&format!("not exported: {what}"));
+        }
+    }
 }
 
 impl Export {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let file = self.file.filter(|file| file.as_os_str() != "-");
-        let by_name = || file.as_deref().map(RecordFormat::by_name);
-        let format = self.records.or_else(by_name).unwrap_or(RecordFormat::Tsv);
+        let format = FileFormat::choose(file.as_deref(), self.records).map_err(Failure::Refused)?;
         let named = |error: io::Error| {
             let name = file
                 .as_ref()
@@ -65,36 +109,30 @@ impl Export {
             Failure::Refused(format!("{name}: {error}"))
         };
         let stopped = self.data_dir.as_deref().map(stopped::open).transpose()?;
-        let mut sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
+        let sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
         let progress = Progress::new(None);
-        let batches = Batches::new(format, &mut sink, &progress);
+        let batches =
+            Batches::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
         let written = match &stopped {
-            Some(store) => stopped::copy(store, (&lower, &upper), batches),
-            None => {
-                let mut scan = data::connect(global).scan_with_expiry(Scan {
-                    lower,
-                    upper,
-                    ..Scan::default()
-                });
-                copy(&mut scan, batches).await
-            }
+            Some(store) => stopped::copy(store, (&lower, &upper), self.kind.txn, batches),
+            None => live::copy(global, (lower, upper), &self.kind, batches).await,
         };
         let took = progress.finish();
-        let moved = match written {
-            Ok(moved) => moved,
+        let exported = match written {
+            Ok(exported) => exported,
             // The reader has seen enough (`| head`).
             Err(CopyError::Write(error)) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
             Err(CopyError::Write(error)) => return Err(named(error)),
             Err(CopyError::Read(failure)) => return Err(failure),
         };
-        sink.complete().map_err(named)?;
+        exported.warn();
+        let sentence = exported.moved.sentence(took);
         if let Some(store) = &stopped {
-            let sentence = moved.sentence(took);
-            return stopped::conclude(store, moved, &sentence, global, file.is_some());
+            return stopped::conclude(store, exported, &sentence, global, file.is_some());
         }
         match (global.output(), &file) {
-            (Output::Json, Some(_)) => output::json(&moved),
-            _ => output::note(&format!("exported {}", moved.sentence(took))),
+            (Output::Json, Some(_)) => output::json(&exported),
+            _ => output::note(&format!("exported {sentence}")),
         }
         Ok(())
     }
@@ -106,40 +144,36 @@ enum CopyError {
     Write(io::Error),
 }
 
-async fn copy(scan: &mut ExpiryScan, mut batches: Batches<'_>) -> Result<Moved, CopyError> {
-    while let Some(page) = scan
-        .next_page()
-        .await
-        .map_err(|error| CopyError::Read(error.into()))?
-    {
-        let now = Moment::now();
-        for (key, value, left) in page {
-            batches.add(&key, &value, left.map(|left| now.after(left)))?;
-        }
+impl CopyError {
+    fn read(error: impl Into<Failure>) -> CopyError {
+        CopyError::Read(error.into())
     }
-    batches.finish()
 }
 
 /// Records on their way, written many at a time.
 struct Batches<'a> {
-    format: RecordFormat,
-    sink: &'a mut Sink,
+    writer: Writer,
+    output: Encoder<Sink>,
     progress: &'a Progress,
     text: Vec<u8>,
     moved: Moved,
 }
 
 impl<'a> Batches<'a> {
-    fn new(format: RecordFormat, sink: &'a mut Sink, progress: &'a Progress) -> Batches<'a> {
+    fn new(
+        format: FileFormat,
+        guards_formulas: bool,
+        sink: Sink,
+        progress: &'a Progress,
+    ) -> io::Result<Batches<'a>> {
         let mut text = Vec::with_capacity(WRITE_BYTES * 2);
-        format.write_header(&mut text);
-        Batches {
-            format,
-            sink,
+        Ok(Batches {
+            writer: Writer::begin(format, guards_formulas, &mut text),
+            output: Encoder::new(sink, format.compression)?,
             progress,
             text,
             moved: Moved::default(),
-        }
+        })
     }
 
     fn add(
@@ -148,8 +182,8 @@ impl<'a> Batches<'a> {
         value: &[u8],
         expires_at: Option<Moment>,
     ) -> Result<(), CopyError> {
-        self.format
-            .write(&mut self.text, key, value, expires_at)
+        self.writer
+            .add(&mut self.text, key, value, expires_at)
             .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
         self.moved.add(key, value);
         match self.text.len() >= WRITE_BYTES {
@@ -158,151 +192,28 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Writes the rest; returns what there was.
-    fn finish(mut self) -> Result<Moved, CopyError> {
+    /// Writes the remaining records and completes the file.
+    fn finish(mut self) -> Result<Exported, CopyError> {
+        self.writer.end(&mut self.text);
         self.write()?;
-        Ok(self.moved)
+        self.output
+            .finish()
+            .and_then(Sink::complete)
+            .map_err(CopyError::Write)?;
+        Ok(Exported {
+            moved: self.moved,
+            guarded_cells: self.writer.guarded,
+            left_out: Vec::new(),
+        })
     }
 
     fn write(&mut self) -> Result<(), CopyError> {
-        self.sink.write(&self.text).map_err(CopyError::Write)?;
+        self.output
+            .write_all(&self.text)
+            .map_err(CopyError::Write)?;
         let written = self.text.len() as u64;
         self.progress.advance(written, self.moved.records);
         self.text.clear();
         Ok(())
-    }
-}
-
-/// Where the records go.
-enum Sink {
-    Stdout(io::Stdout),
-    /// A pipe or a device.
-    Special(File),
-    /// A file beside its final name until it is complete.
-    Growing {
-        file: NamedTempFile,
-        path: PathBuf,
-        replace: bool,
-    },
-}
-
-impl Sink {
-    fn open(path: Option<&Path>, replace: bool) -> io::Result<Sink> {
-        let Some(path) = path else {
-            return Ok(Sink::Stdout(io::stdout()));
-        };
-        match path.metadata() {
-            Ok(metadata) if metadata.is_dir() => return Err(ErrorKind::IsADirectory.into()),
-            Ok(metadata) if !metadata.is_file() => {
-                return Ok(Sink::Special(File::options().write(true).open(path)?));
-            }
-            Ok(_) if !replace => return Err(exists()),
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-        // As any new file: what the umask leaves of it.
-        let file = tempfile::Builder::new()
-            .prefix(".export-")
-            .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(folder(path))?;
-        Ok(Sink::Growing {
-            file,
-            path: path.to_owned(),
-            replace,
-        })
-    }
-
-    fn write(&mut self, text: &[u8]) -> io::Result<()> {
-        match self {
-            Sink::Stdout(stdout) => stdout.write_all(text),
-            Sink::Special(file) => file.write_all(text),
-            Sink::Growing { file, .. } => file.write_all(text),
-        }
-    }
-
-    /// All is written: a file is made durable and gets its name.
-    fn complete(self) -> io::Result<()> {
-        match self {
-            Sink::Stdout(mut stdout) => stdout.flush(),
-            Sink::Special(_) => Ok(()),
-            Sink::Growing {
-                file,
-                path,
-                replace,
-            } => {
-                file.as_file().sync_all()?;
-                let named = match replace {
-                    true => file.persist(&path),
-                    false => file.persist_noclobber(&path),
-                };
-                match named {
-                    Ok(_) => sync_folder(&path),
-                    Err(error) if error.error.kind() == ErrorKind::AlreadyExists => Err(exists()),
-                    Err(error) => Err(error.error),
-                }
-            }
-        }
-    }
-}
-
-fn folder(path: &Path) -> &Path {
-    match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    }
-}
-
-/// Makes the name of a file durable.
-fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(folder(path))?.sync_all()
-}
-
-fn exists() -> io::Error {
-    io::Error::new(
-        ErrorKind::AlreadyExists,
-        "exists; give --yes to replace it, or another name",
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn export(path: &Path, replace: bool, text: &str) -> io::Result<()> {
-        let mut sink = Sink::open(Some(path), replace)?;
-        sink.write(text.as_bytes())?;
-        sink.complete()
-    }
-
-    #[test]
-    fn a_file_appears_when_it_is_complete() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("records.tsv");
-        let mut sink = Sink::open(Some(&path), false).expect("a sink");
-        sink.write(b"half").expect("written");
-        assert!(!path.exists());
-        drop(sink);
-        assert_eq!(folder.path().read_dir().expect("a folder").count(), 0);
-        export(&path, false, "whole").expect("written");
-        assert_eq!(std::fs::read(&path).expect("a file"), b"whole");
-    }
-
-    #[test]
-    fn a_file_is_replaced_only_when_asked() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("records.tsv");
-        export(&path, false, "old").expect("written");
-        let error = export(&path, false, "new").expect_err("refused");
-        assert!(error.to_string().contains("--yes"), "{error}");
-        assert_eq!(std::fs::read(&path).expect("a file"), b"old");
-        export(&path, true, "new").expect("written");
-        assert_eq!(std::fs::read(&path).expect("a file"), b"new");
-    }
-
-    #[test]
-    fn a_folder_is_no_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        assert!(export(folder.path(), true, "text").is_err());
     }
 }

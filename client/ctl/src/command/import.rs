@@ -18,6 +18,7 @@ mod done;
 mod fate;
 mod read;
 mod source;
+mod target;
 mod window;
 
 use std::path::PathBuf;
@@ -25,7 +26,6 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
-use tinykv_client::{BatchError, RawClient};
 use tokio::sync::mpsc;
 
 use self::check::Checked;
@@ -34,15 +34,14 @@ use self::done::Done;
 use self::fate::Fate;
 use self::read::{Batch, Plan, Told};
 use self::source::Source;
+use self::target::Target;
 use self::window::Window;
+use super::key_kind::KeyKind;
 use super::progress::{Moved, Progress, records};
 use super::{Failure, Global, data};
 use crate::output::{self, Output};
 use crate::records::{Moment, Record};
 use crate::signals::Signals;
-
-/// How often undetermined records are sent again. Each attempt may take the time of a call.
-const RESENDS_MAX: usize = 8;
 
 /// Runs of undetermined lines that are printed.
 const RUNS_MAX: usize = 20;
@@ -53,6 +52,7 @@ Tables: TSV and CSV; the first row may name the columns [default: key, value].
 JSON: {\"key\":\"a\",\"value\":\"b\"} on lines or in an array, with key_base64 and value_base64 for \
 binary data; also the output of `etcdctl get -w json`.
 An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
+Files compressed with gzip or zstd are decompressed.
 
 A file is checked first, and nothing is written if it has an error. A pipe is written as it is read, \
 up to the first error. If a key occurs several times, its last record counts.")]
@@ -79,6 +79,8 @@ pub(crate) struct Import {
     #[arg(long)]
     resend: bool,
     #[command(flatten)]
+    kind: KeyKind,
+    #[command(flatten)]
     reading: Reading,
 }
 
@@ -98,10 +100,12 @@ impl Import {
             let to_the_end = Plan {
                 skip: 0,
                 to_the_end: true,
+                is_transactional: self.kind.txn,
             };
             let progress = Progress::new(source.bytes);
             let checked = Checked::read(start(to_the_end).map_err(wrong)?, &progress).await;
             progress.finish();
+            warn(&checked.warnings);
             let problems = checked.problems();
             if self.check {
                 checked.print(global.output());
@@ -118,10 +122,16 @@ impl Import {
         let plan = Plan {
             skip: self.skip,
             to_the_end: false,
+            is_transactional: self.kind.txn,
         };
         let batches = start(plan).map_err(wrong)?;
+        let target = match self.kind.txn {
+            true => Target::Transactional(self.kind.connect(global).await?),
+            false => Target::Raw(data::connect(global)),
+        };
         let mut import = Running {
-            client: data::connect(global),
+            target,
+            warnings: Vec::new(),
             resend: self.resend,
             window: Window::new(usize::from(self.concurrency)),
             progress: Progress::new(text_bytes),
@@ -129,7 +139,11 @@ impl Import {
             end: None,
         };
         import.drive(batches, Signals::listen()?).await;
+        import.target.settle().await;
         let took = import.progress.finish();
+        if !source.is_file() {
+            warn(&import.warnings);
+        }
         import.account.print(global.output(), took);
         let failure = match import.end {
             Some(failure) => failure,
@@ -142,9 +156,16 @@ impl Import {
     }
 }
 
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        output::note(&format!("warning: {warning}"));
+    }
+}
+
 /// An import under way.
 struct Running {
-    client: RawClient,
+    target: Target,
+    warnings: Vec<String>,
     resend: bool,
     window: Window,
     progress: Progress,
@@ -168,7 +189,7 @@ impl Running {
             if let Some(batch) = next.take() {
                 if self.window.admits(&batch) {
                     self.window.start(&batch);
-                    under_way.push(write(self.client.clone(), batch, self.resend));
+                    under_way.push(self.target.clone().write(batch, self.resend));
                 } else {
                     next = Some(batch);
                 }
@@ -189,7 +210,7 @@ impl Running {
                     Some(Told::Problem(problem)) => {
                         self.end_with(Failure::Refused(problem.to_string()));
                     }
-                    Some(Told::Layout(_)) => {}
+                    Some(Told::Layout(outcome)) => self.warnings = outcome.warnings,
                     None => more = false,
                 },
                 () = signals.next(), if more => {
@@ -212,40 +233,6 @@ impl Running {
     fn end_with(&mut self, failure: Failure) {
         self.end.get_or_insert(failure);
     }
-}
-
-/// Writes a batch, and again what of it is undetermined, if that is allowed.
-async fn write(client: RawClient, batch: Batch, resend: bool) -> (Batch, Fate) {
-    let mut fate = Fate::default();
-    fate.on_answer(send(&client, &batch.records).await);
-    if resend {
-        for _ in 0..RESENDS_MAX {
-            let again = fate.to_repeat(&batch);
-            if again.is_empty() {
-                break;
-            }
-            fate.resent += again.len() as u64;
-            fate.on_answer(send(&client, &again).await);
-        }
-    }
-    (batch, fate)
-}
-
-async fn send(client: &RawClient, records: &[Record]) -> Result<(), BatchError> {
-    if records.iter().all(|record| record.expires_at.is_none()) {
-        let pair = |record: &Record| (record.key.clone(), record.value.clone());
-        return client.batch_put(records.iter().map(pair).collect()).await;
-    }
-    let now = Moment::now();
-    let value = |record: &Record| {
-        // What expires while it is on its way lives for the shortest time there is.
-        let left = |at: Moment| at.since(now).unwrap_or(Duration::from_millis(1));
-        let ttl = record.expires_at.map(left);
-        (record.key.clone(), record.value.clone(), ttl)
-    };
-    client
-        .batch_put_with_ttls(records.iter().map(value).collect())
-        .await
 }
 
 /// What became of all records so far.

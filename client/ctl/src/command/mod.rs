@@ -20,6 +20,7 @@ mod global;
 mod grant;
 mod import;
 mod keep;
+mod key_kind;
 mod label;
 mod lifetime;
 mod log_level;

@@ -24,6 +24,14 @@ pub(super) struct Place {
     pub(super) bytes: usize,
 }
 
+/// Whether the document says that its source has further records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    Whole,
+    /// The last answer of `etcdctl` has `"more": true`.
+    Limited,
+}
+
 /// Gives each object to `each`, until that breaks off.
 ///
 /// # Errors
@@ -31,7 +39,7 @@ pub(super) struct Place {
 pub(super) fn read(
     input: impl BufRead,
     mut each: impl FnMut(Object, Place) -> ControlFlow<()>,
-) -> Result<(), Problem> {
+) -> Result<Extent, Problem> {
     let place = Cell::new(Place { line: 1, bytes: 0 });
     let mut stopped = false;
     let mut give = |object| {
@@ -48,13 +56,13 @@ pub(super) fn read(
         place: &place,
     };
     let mut json = serde_json::Deserializer::from_reader(bytes);
-    let mut result = Ok(());
+    let mut result = Ok(Extent::Whole);
     while result.is_ok() && json.end().is_err() {
         result = Document(&mut give).deserialize(&mut json);
     }
     match result {
         Err(error) if !stopped => Err(problem(&error, place.get().line)),
-        _ => Ok(()),
+        other => Ok(other.unwrap_or(Extent::Whole)),
     }
 }
 
@@ -105,30 +113,30 @@ impl<R: BufRead> Read for Bytes<'_, R> {
 struct Document<'a, F>(&'a mut F);
 
 impl<'de, F: FnMut(Object) -> bool> DeserializeSeed<'de> for Document<'_, F> {
-    type Value = ();
+    type Value = Extent;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Extent, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
-    type Value = ();
+    type Value = Extent;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("records like {\"key\":\"a\",\"value\":\"b\"}, or an array of them")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Extent, A::Error> {
         while let Some(object) = seq.next_element()? {
             if self.0(object) {
                 return Err(A::Error::custom("stopped"));
             }
         }
-        Ok(())
+        Ok(Extent::Whole)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Extent, A::Error> {
         let mut fields: Vec<(String, Box<RawValue>)> = Vec::new();
         let mut is_list = false;
         while let Some(name) = map.next_key::<String>()? {
@@ -140,15 +148,19 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
             }
         }
         let names: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
+        let has_more = fields
+            .iter()
+            .any(|(name, value)| name == "more" && value.get() == "true");
         let is_answer = |names: &[&str]| names.iter().all(|name| ETCD_FIELDS.contains(name));
         match (is_list, is_answer(&names)) {
             (true, false) => Err(A::Error::custom(unknown_names("fields", &names))),
-            (true, true) => Ok(()),
+            (true, true) if has_more => Ok(Extent::Limited),
+            (true, true) => Ok(Extent::Whole),
             // No key was found.
-            (false, true) if names.contains(&"header") => Ok(()),
+            (false, true) if names.contains(&"header") => Ok(Extent::Whole),
             (false, _) => match self.0(Object(fields)) {
                 true => Err(A::Error::custom("stopped")),
-                false => Ok(()),
+                false => Ok(Extent::Whole),
             },
         }
     }

@@ -6,6 +6,7 @@ use serde::de::IgnoredAny;
 use super::cells::{Cells, Quoting};
 use super::escapes::{Backslash, Backslashes};
 use super::lines::without_end;
+use super::names::FirstRow;
 use super::{Choices, RecordFormat, csv, json};
 
 /// Rows that are looked at.
@@ -43,6 +44,10 @@ pub(super) struct Table {
     /// Rows before the first: Excel's `sep=;`.
     pub(super) rows_skipped: usize,
     pub(super) backslashes: Backslashes,
+    /// The header is that of `export`, so cells may be guarded against evaluation as formulas.
+    pub(super) has_guards: bool,
+    /// Set if the first row is read as a record and looks like column names.
+    pub(super) header_warning: Option<String>,
 }
 
 impl Layout {
@@ -145,10 +150,13 @@ impl Table {
             has_header: false,
             rows_skipped,
             backslashes: Backslashes::new(choices.escapes),
+            has_guards: false,
+            header_warning: None,
         };
         table.backslashes.quoted = quoted;
         let mut cells = Cells::new(separator);
         let mut is_first = true;
+        let mut first_row = FirstRow::default();
         for row in head.rows(separator, quotes) {
             let mut row = without_end(row).to_vec();
             row.push(b'\n');
@@ -161,7 +169,9 @@ impl Table {
             }
             if is_first {
                 table.has_header = has_header(&cells, choices);
-                if quoted && choices.escapes.is_none() && cells.iter().eq(csv::COLUMNS) {
+                let is_export = quoted && cells.iter().eq(csv::COLUMNS);
+                table.has_guards = is_export && !choices.keeps_guards;
+                if is_export && choices.escapes.is_none() {
                     table.backslashes = Backslashes::new(Some(Backslash::Itself));
                 }
                 is_first = false;
@@ -173,6 +183,10 @@ impl Table {
                 );
             }
             cells.iter().for_each(|cell| table.backslashes.survey(cell));
+            first_row.add(cells.iter());
+        }
+        if !table.has_header && choices.header.is_none() {
+            table.header_warning = first_row.warning();
         }
         table.backslashes.settle();
         Ok(table)

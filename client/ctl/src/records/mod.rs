@@ -1,38 +1,44 @@
 //! Files of records: what `import` reads, and what `export` and `scan` write.
 //!
-//! Reading is a line of small steps, each pure but for the input at its beginning: bytes become
-//! UTF-8 ([`encoding`]), the first of it tells how the records are written ([`layout`]), and lines
+//! Reading is a line of small steps, each pure but for the input at its beginning: bytes are
+//! decompressed ([`container`]) and become UTF-8 ([`encoding`]), the first of it tells how the records are written ([`layout`]), and lines
 //! ([`lines`]), rows ([`table`], [`cells`], [`escapes`], [`columns`]) or JSON ([`json`],
 //! [`document`]) become keys and values. Nothing is guessed where a guess could change a value: a
 //! file that can be read in two ways is refused, and the message names the option that decides.
 //!
-//! What we write ([`tsv`], [`csv`], [`json`]) is never in doubt and comes back byte for byte.
+//! The output of [`writer`] ([`tsv`], [`csv`], [`json`]) is unambiguous, and reading it restores every byte.
 //!
 //! Memory holds one record, which is limited, and the first megabyte.
 
 mod cells;
 mod columns;
+mod container;
 mod csv;
 mod document;
 mod encoding;
 mod escapes;
+mod formula;
 mod json;
 mod layout;
 mod lines;
 mod moment;
+mod names;
 mod reader;
 mod table;
 mod tsv;
+mod writer;
 
 use std::fmt;
 
 use bytes::Bytes;
 
+pub(crate) use container::{Compression, Encoder};
 pub(crate) use encoding::TextEncoding;
 pub(crate) use escapes::Backslash;
 pub(crate) use json::WrittenRecord;
 pub(crate) use moment::Moment;
-pub(crate) use reader::{Patience, Reader};
+pub(crate) use reader::{Outcome, Patience, Reader};
+pub(crate) use writer::{FileFormat, Writer};
 
 /// How records stand in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -44,46 +50,6 @@ pub(crate) enum RecordFormat {
     /// JSON objects with key and value, or key_base64 and value_base64.
     #[value(alias = "json", alias = "ndjson")]
     Jsonl,
-}
-
-impl RecordFormat {
-    /// By the ending of a file's name, in any letter case; else TSV.
-    pub(crate) fn by_name(name: &std::path::Path) -> RecordFormat {
-        let ending = name.extension().and_then(|ending| ending.to_str());
-        match ending.map(str::to_ascii_lowercase).as_deref() {
-            Some("jsonl" | "ndjson" | "json") => RecordFormat::Jsonl,
-            Some("csv") => RecordFormat::Csv,
-            _ => RecordFormat::Tsv,
-        }
-    }
-
-    /// Appends what stands before the first record.
-    pub(crate) fn write_header(self, line: &mut Vec<u8>) {
-        if self == RecordFormat::Csv {
-            csv::write_header(line);
-            line.push(b'\n');
-        }
-    }
-
-    /// Appends a record and the end of its line.
-    ///
-    /// # Errors
-    /// The format cannot hold it.
-    pub(crate) fn write(
-        self,
-        line: &mut Vec<u8>,
-        key: &[u8],
-        value: &[u8],
-        expires_at: Option<Moment>,
-    ) -> Result<(), String> {
-        match self {
-            RecordFormat::Tsv => tsv::write(line, key, value, expires_at),
-            RecordFormat::Csv => csv::write(line, key, value, expires_at)?,
-            RecordFormat::Jsonl => json::write(line, key, value, expires_at),
-        }
-        line.push(b'\n');
-        Ok(())
-    }
 }
 
 /// Appends a line of a TSV file without its end.
@@ -102,6 +68,8 @@ pub(crate) struct Choices {
     pub(crate) escapes: Option<Backslash>,
     /// The first row names the columns.
     pub(crate) header: Option<bool>,
+    /// Keep the apostrophes that `export` puts before formulas.
+    pub(crate) keeps_guards: bool,
     pub(crate) columns: Columns,
 }
 
@@ -226,5 +194,7 @@ fn unknown_names(what: &str, names: &[&str]) -> String {
     )
 }
 
+#[cfg(test)]
+mod file_tests;
 #[cfg(test)]
 mod tests;

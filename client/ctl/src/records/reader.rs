@@ -7,6 +7,8 @@ use encoding_rs::{Encoding, UTF_8};
 use tinykv_keys::{check_key, check_value};
 
 use super::cells::Quoting;
+use super::container::{self, Compression};
+use super::document::Extent;
 use super::encoding::{Mark, Utf8};
 use super::layout::{Head, Layout};
 use super::lines::{Lines, without_end};
@@ -19,6 +21,12 @@ const HEAD_BYTES: usize = 1 << 20;
 /// Bytes read at a time.
 const READ_BYTES: usize = 256 << 10;
 
+const ETCD_HAS_MORE: &str = "the file is incomplete: etcd had more keys than it returned (\"more\": true); \
+                             run etcdctl without --limit to get all";
+
+const NO_LINE_END: &str = "the last line has no line end; if the file was cut off, the last value is \
+                           incomplete and records are missing";
+
 /// How long the beginning is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Patience {
@@ -28,9 +36,19 @@ pub(crate) enum Patience {
     First,
 }
 
+/// How a file was read.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// A description of the format.
+    pub(crate) layout: String,
+    /// Signs that the file is incomplete or was misread, and changes made to its values.
+    pub(crate) warnings: Vec<String>,
+}
+
 /// A file whose beginning was read.
 pub(crate) struct Reader {
     input: BufReader<Box<dyn Read + Send>>,
+    compression: Option<Compression>,
     encoding: &'static Encoding,
     layout: Layout,
     choices: Choices,
@@ -41,18 +59,30 @@ pub(crate) struct Reader {
 impl Reader {
     /// Reads the beginning and tells how the records are written.
     pub(crate) fn open(
-        mut input: impl Read + Send + 'static,
+        input: impl Read + Send + 'static,
         patience: Patience,
         choices: &Choices,
     ) -> Result<Reader, Problem> {
-        let (raw, whole) = beginning(&mut input, patience).map_err(|e| Problem::ended(1, &e))?;
+        let failed = |error| Problem::ended(1, &error);
+        let mut input: Box<dyn Read + Send> = Box::new(input);
+        let (mut raw, mut whole) = beginning(&mut input, patience).map_err(failed)?;
+        let is_bytes = choices.encoding == Some(TextEncoding::Bytes);
+        let compression = Compression::of(&raw);
+        if let Some(compression) = compression {
+            let compressed = Box::new(Cursor::new(raw).chain(input));
+            input = compression.decoder(compressed).map_err(failed)?;
+            (raw, whole) = beginning(&mut input, patience).map_err(failed)?;
+        }
+        if let Some(advice) = container::foreign(&raw).filter(|_| !is_bytes) {
+            return Err(Problem::last(1, advice.to_owned()));
+        }
         let mark = Mark::of(&raw);
         let encoding = match choices.encoding {
             None => mark.encoding,
             Some(TextEncoding::Bytes) => UTF_8,
             Some(TextEncoding::Named(encoding)) => encoding,
         };
-        let mark_length = match choices.encoding == Some(TextEncoding::Bytes) {
+        let mark_length = match is_bytes {
             true => 0,
             false if mark.encoding == encoding => mark.length,
             false => 0,
@@ -82,6 +112,7 @@ impl Reader {
         let layout = Layout::of(beginning, choices).map_err(|what| Problem::last(1, what))?;
         Ok(Reader {
             input: BufReader::with_capacity(READ_BYTES, text),
+            compression,
             encoding,
             layout,
             choices: choices.clone(),
@@ -94,9 +125,10 @@ impl Reader {
     pub(crate) fn run(
         self,
         mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
-    ) -> String {
+    ) -> Outcome {
         let Reader {
             input,
+            compression,
             encoding,
             layout,
             choices,
@@ -110,6 +142,10 @@ impl Reader {
         if encoding != UTF_8 {
             told += &format!(", {}", encoding.name());
         }
+        if let Some(compression) = compression {
+            told += &format!(", {}", compression.name());
+        }
+        let mut warnings = Vec::new();
         match layout {
             Layout::JsonLines => json_lines(Lines::new(input), &choices, each),
             Layout::JsonDocument => {
@@ -117,20 +153,38 @@ impl Reader {
                     let parts = object.parts(&choices.columns);
                     each(record(parts, place.line, place.bytes), false)
                 });
-                if let Err(problem) = read {
-                    // Nothing comes after it.
-                    let _ = each(Err(problem), false);
+                match read {
+                    Ok(Extent::Whole) => {}
+                    Ok(Extent::Limited) => warnings.push(ETCD_HAS_MORE.to_owned()),
+                    Err(problem) => {
+                        // Nothing comes after it.
+                        let _ = each(Err(problem), false);
+                    }
                 }
             }
             Layout::Table(table) => {
-                let rows = Rows::new(table, &head, &choices);
+                warnings.extend(table.header_warning.clone());
+                let mut rows = Rows::new(table, &head, &choices);
                 drop(head);
-                if table_rows(Lines::new(input), rows, each) {
+                if !table_rows(Lines::new(input), &mut rows, each) {
+                    warnings.push(NO_LINE_END.to_owned());
+                }
+                if rows.unguarded > 0 {
+                    warnings.push(format!(
+                        "cells whose leading apostrophe was removed, because export puts one before \
+                         formulas: {}; --no-formula-guard keeps it",
+                        rows.unguarded
+                    ));
+                }
+                if rows.has_escapes() {
                     told += ", \\t \\n \\r \\\\ taken as escapes";
                 }
             }
         }
-        told
+        Outcome {
+            layout: told,
+            warnings,
+        }
     }
 }
 
@@ -204,13 +258,14 @@ fn json_lines(
     }
 }
 
-/// True if backslashes were escapes.
+/// Returns false if the last record has no line end.
 fn table_rows(
     mut lines: Lines<Input>,
-    mut rows: Rows,
+    rows: &mut Rows,
     mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
 ) -> bool {
     let mut row = Vec::new();
+    let mut has_end = true;
     for _ in 0..rows.table().rows_skipped {
         // What is wrong with it shows in the next line.
         let _ = lines.append(&mut row);
@@ -218,10 +273,11 @@ fn table_rows(
     loop {
         row.clear();
         let (number, before) = (lines.number + 1, lines.bytes);
-        let read = match append_row(&mut lines, &rows, &mut row) {
+        let read = match append_row(&mut lines, rows, &mut row) {
             Ok(false) => break,
             Ok(true) => {
                 let length = without_end(&row).len();
+                has_end = length < row.len() || row.trim_ascii().is_empty();
                 row.truncate(length);
                 row.push(b'\n');
                 match rows.read(&row).transpose() {
@@ -240,7 +296,7 @@ fn table_rows(
             break;
         }
     }
-    rows.has_escapes()
+    has_end
 }
 
 /// Appends a row, which has several lines if a quoted cell has; false when there is none.

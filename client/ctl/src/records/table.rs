@@ -5,7 +5,7 @@ use super::columns::Plan;
 use super::escapes::Backslash;
 use super::layout::Table;
 use super::tsv::EXPIRES_AT;
-use super::{Choices, Columns, Moment, Parts, TextEncoding, Wrong};
+use super::{Choices, Columns, Moment, Parts, TextEncoding, Wrong, formula};
 
 /// What a row needs from the rows before.
 pub(super) struct Rows {
@@ -18,6 +18,8 @@ pub(super) struct Rows {
     is_lost: bool,
     /// Bytes that are no text belong to keys and values.
     is_binary: bool,
+    /// The number of cells whose formula guard was removed.
+    pub(super) unguarded: u64,
 }
 
 impl Rows {
@@ -33,6 +35,7 @@ impl Rows {
             columns: choices.columns.clone(),
             plan: None,
             is_lost: false,
+            unguarded: 0,
             table,
         }
     }
@@ -109,6 +112,9 @@ impl Rows {
         let mut cells = Vec::with_capacity(width);
         for (at, cell) in self.cells.iter().take(width).enumerate() {
             self.check_cell(at, cell)?;
+            let original = formula::unguard(cell).filter(|_| self.table.has_guards);
+            self.unguarded += u64::from(original.is_some());
+            let cell = original.unwrap_or(cell);
             let bytes = self.table.backslashes.read(cell);
             let bytes = bytes.map_err(|what| Wrong::in_column(at, what))?;
             cells.push(bytes.unwrap_or_else(|| cell.to_vec()));

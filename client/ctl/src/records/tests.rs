@@ -64,9 +64,9 @@ fn columns(key: &str, values: &[&str]) -> Choices {
 
 fn written(format: RecordFormat, records: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u8>, String> {
     let mut file = Vec::new();
-    format.write_header(&mut file);
+    let mut writer = Writer::begin(FileFormat::choose(None, Some(format))?, true, &mut file);
     for (key, value) in records {
-        format.write(&mut file, key, value, None)?;
+        writer.add(&mut file, key, value, None)?;
     }
     Ok(file)
 }
@@ -387,9 +387,10 @@ fn the_moment_of_expiry_travels() {
     let at = Moment::new(1_797_613_200_123);
     for format in FORMATS {
         let mut file = Vec::new();
-        format.write_header(&mut file);
-        format.write(&mut file, b"a", b"b", Some(at)).expect("text");
-        format.write(&mut file, b"c", b"d", None).expect("text");
+        let file_format = FileFormat::choose(None, Some(format)).expect("a format");
+        let mut writer = Writer::begin(file_format, true, &mut file);
+        writer.add(&mut file, b"a", b"b", Some(at)).expect("text");
+        writer.add(&mut file, b"c", b"d", None).expect("text");
         let (records, problems) = read(&file, &Choices::default());
         assert_eq!(problems, [""; 0]);
         let moments: Vec<_> = records.iter().map(|record| record.expires_at).collect();

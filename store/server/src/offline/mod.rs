@@ -3,6 +3,7 @@
 //! * `overlay`, `pages`: an environment in which a directory can be opened without being changed.
 //! * `replay`: what was applied and not flushed is applied again.
 //! * `pieces`: which keys are read from which region. Pure.
+//! * `transactions`: the values of transactional keys.
 //! * [`StoppedStore`]: all of that, and what is damaged.
 //! * [`Recovery`]: how regions go on without a majority of their voters. `decision` is pure.
 //!
@@ -16,6 +17,7 @@ mod pages;
 mod pieces;
 mod recovery;
 mod replay;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -25,27 +25,33 @@ pub(super) struct Piece {
 /// The pieces of a range of user keys, in order and disjoint. With `all`, also what lies in no
 /// region.
 pub(super) fn pieces(regions: &[RegionState], lower: &[u8], upper: &[u8], all: bool) -> Vec<Piece> {
+    pieces_of(regions, all, &|region| {
+        Space::Plain.clamp(region, lower, upper)
+    })
+}
+
+/// Like [`pieces`], for the engine keys that `clamp` selects in each region.
+pub(super) fn pieces_of(
+    regions: &[RegionState],
+    all: bool,
+    clamp: &dyn Fn(&Region) -> Option<KeyRange>,
+) -> Vec<Piece> {
     let mut newest_first: Vec<&RegionState> = regions.iter().collect();
     newest_first.sort_by_key(|state| (Reverse(state.region.epoch.version), state.region.id));
     let mut pieces: Vec<Piece> = Vec::new();
     for state in newest_first {
-        add(&mut pieces, &state.region, (lower, upper), time_of(state));
+        add(&mut pieces, clamp(&state.region), time_of(state));
     }
     if all {
         let everything = Region::default();
-        add(&mut pieces, &everything, (lower, upper), PlacementTime(0));
+        add(&mut pieces, clamp(&everything), PlacementTime(0));
     }
     pieces
 }
 
 /// Adds what a region has of a range and no piece has yet.
-fn add(
-    pieces: &mut Vec<Piece>,
-    region: &Region,
-    (lower, upper): (&[u8], &[u8]),
-    time: PlacementTime,
-) {
-    let Some(whole) = Space::Plain.clamp(region, lower, upper) else {
+fn add(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
+    let Some(whole) = whole else {
         return;
     };
     let mut start = whole.start;

@@ -4,11 +4,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use serde::Serialize;
-use tinykv_store::offline::{Damage, StoppedStore};
+use tinykv_store::offline::{Damage, OfflineError, StoppedStore};
 
-use super::super::progress::Moved;
 use super::super::{Failure, Global};
-use super::{Batches, CopyError};
+use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::output::{self, Output};
 use crate::records::Moment;
 use crate::text::Format;
@@ -17,7 +16,7 @@ use crate::text::Format;
 #[derive(Debug, Serialize)]
 struct Summary {
     #[serde(flatten)]
-    moved: Moved,
+    exported: Exported,
     /// Regions of which the store has a replica.
     regions: usize,
     /// Entries of logs that were exported without being known to be committed.
@@ -71,36 +70,68 @@ pub(super) fn open(dir: &Path) -> Result<StoppedStore, Failure> {
     StoppedStore::open(dir).map_err(|error| Failure::Refused(error.to_string()))
 }
 
-/// Writes the records of a range.
+/// Writes the raw or the transactional keys of a range, and reports what else the store holds.
 pub(super) fn copy(
     store: &StoppedStore,
     (lower, upper): (&[u8], &[u8]),
+    is_transactional: bool,
     mut batches: Batches<'_>,
-) -> Result<Moved, CopyError> {
-    let read = store.read(lower, upper, |key, value, expires_at| {
-        match batches.add(key, value, expires_at.map(Moment::new)) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => ControlFlow::Break(error),
-        }
-    });
-    match read {
-        Ok(ControlFlow::Continue(())) => batches.finish(),
-        Ok(ControlFlow::Break(error)) => Err(error),
-        Err(error) => Err(CopyError::Read(Failure::Refused(error.to_string()))),
+) -> Result<Exported, CopyError> {
+    let failed = |error: OfflineError| CopyError::Read(Failure::Refused(error.to_string()));
+    let mut add = |key: &[u8], value: &[u8], expires_at: Option<u64>| match batches.add(
+        key,
+        value,
+        expires_at.map(Moment::new),
+    ) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(error) => ControlFlow::Break(error),
+    };
+    let mut left_out = Vec::new();
+    let read = if is_transactional {
+        let raw = store.read(lower, upper, |_, _, _| ControlFlow::Break(()));
+        left_out.extend(
+            raw.map_err(failed)?
+                .is_break()
+                .then(|| RAW_LEFT_OUT.to_owned()),
+        );
+        store.read_transactional(lower, upper, |key, value| add(key, value, None))
+    } else {
+        let other = store.read_transactional(lower, upper, |_, _| ControlFlow::Break(()));
+        let exists = other.map_err(failed)? != ControlFlow::Continue(0);
+        left_out.extend(exists.then(|| TRANSACTIONAL_LEFT_OUT.to_owned()));
+        let read = store.read(lower, upper, |key, value, at| add(key, value, at));
+        read.map(|flow| flow.map_continue(|()| 0))
+    };
+    match read.map_err(failed)? {
+        ControlFlow::Break(error) => return Err(error),
+        ControlFlow::Continue(0) => {}
+        ControlFlow::Continue(undecided) => left_out.push(format!(
+            "changes of transactions whose outcome this store does not know: {undecided}; these keys \
+             have their previous values"
+        )),
     }
+    if store.has_keyspace_raw_keys().map_err(failed)? {
+        left_out.push(
+            "the raw keys of keyspaces; `tinykv-ctl recover` makes them readable again".to_owned(),
+        );
+    }
+    Ok(Exported {
+        left_out,
+        ..batches.finish()?
+    })
 }
 
 /// Says what was exported and what is damaged, which makes the exit code 1.
 pub(super) fn conclude(
     store: &StoppedStore,
-    moved: Moved,
+    exported: Exported,
     sentence: &str,
     global: &Global,
     to_file: bool,
 ) -> Result<(), Failure> {
     let damage = store.damage().into_iter();
     let summary = Summary {
-        moved,
+        exported,
         regions: store.regions(),
         uncertain_entries: store.uncertain_entries(),
         damage: damage

@@ -28,6 +28,9 @@ pub(super) struct Checked {
     expired: u64,
     /// How the file was read.
     read_as: String,
+    /// Signs that the file is incomplete or was misread.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
     /// The first records.
     first: Vec<WrittenRecord>,
     problems: Vec<Found>,
@@ -63,7 +66,9 @@ impl Checked {
                     progress.advance(batch.text_bytes, checked.moved.records);
                 }
                 Told::Problem(problem) => checked.add_problem(problem),
-                Told::Layout(layout) => checked.read_as = layout,
+                Told::Layout(outcome) => {
+                    (checked.read_as, checked.warnings) = (outcome.layout, outcome.warnings)
+                }
             }
         }
         checked

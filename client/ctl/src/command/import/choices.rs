@@ -43,6 +43,9 @@ pub(super) struct Reading {
         default_missing_value = "yes"
     )]
     header: Option<Decision>,
+    /// Keep the apostrophe that export puts before CSV cells that look like formulas
+    #[arg(long)]
+    no_formula_guard: bool,
     /// Column or field of the key [default: key]
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
@@ -67,6 +70,7 @@ impl Reading {
             quotes: self.quotes.map(Decision::is_yes),
             escapes: self.escapes.map(backslash),
             header: self.header.map(Decision::is_yes),
+            keeps_guards: self.no_formula_guard,
             columns: Columns {
                 key: self.key.clone(),
                 values: self.value.clone(),

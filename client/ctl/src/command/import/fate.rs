@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tinykv_client::BatchError;
+use tinykv_client::{BatchError, TransactionError};
 
 use super::super::Failure;
 use super::read::Batch;
@@ -49,6 +49,23 @@ impl Fate {
             }
             self.refused.get_or_insert_with(|| part.error.into());
         }
+    }
+
+    /// Takes in the outcome of a transaction that wrote `records`.
+    pub(super) fn on_commit(&mut self, records: &[Record], outcome: Result<(), TransactionError>) {
+        let doubted = std::mem::take(&mut self.undetermined);
+        let Err(error) = outcome else {
+            return;
+        };
+        let keys = records.iter().map(|record| record.key.clone());
+        if error.is_undetermined() {
+            self.doubt = Some(error.to_string());
+            self.undetermined.extend(keys);
+            return;
+        }
+        // An earlier transaction may have written a key that this one did not.
+        (self.undetermined, self.not_written) = keys.partition(|key| doubted.contains(key));
+        self.refused = Some(error.into());
     }
 
     /// What to send again, if that is allowed: of each undetermined key the last record.

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use tokio::sync::mpsc;
 
-use crate::records::{Choices, Patience, Problem, Reader, Record};
+use crate::records::{Choices, Outcome, Patience, Problem, Reader, Record};
 
 /// Records in a batch at most: what one request to a store may carry.
 pub(super) const BATCH_RECORDS_MAX: usize = 512;
@@ -59,7 +59,7 @@ pub(super) enum Told {
     /// Something is no record.
     Problem(Problem),
     /// All is read; in this way.
-    Layout(String),
+    Layout(Outcome),
 }
 
 /// What to do with what is read.
@@ -69,6 +69,8 @@ pub(super) struct Plan {
     pub(super) skip: u64,
     /// Go on after a problem.
     pub(super) to_the_end: bool,
+    /// The records become transactional keys, which cannot expire.
+    pub(super) is_transactional: bool,
 }
 
 /// Starts reading. The channel holds one batch, so with the one being built and those under way
@@ -105,6 +107,14 @@ fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
         Err(_gone) => ControlFlow::Break(()),
     };
     let layout = reader.run(|read, may_wait| {
+        let read = read.and_then(|record| match record.expires_at {
+            Some(_) if plan.is_transactional => {
+                let what =
+                    "transactional keys cannot expire; remove expires_at, or import without --txn";
+                Err(Problem::at(record.line, None, what.to_owned()))
+            }
+            _ => Ok(record),
+        });
         match read {
             Ok(record) if count < plan.skip => {
                 count += 1;
@@ -171,6 +181,7 @@ mod tests {
     const TO_THE_END: Plan = Plan {
         skip: 0,
         to_the_end: true,
+        is_transactional: false,
     };
 
     fn lines(batches: &[Batch]) -> Vec<u64> {

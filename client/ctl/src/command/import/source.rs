@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::records::Patience;
+use crate::records::{Compression, Patience};
 
 /// An open input.
 #[derive(Debug)]
@@ -13,7 +14,7 @@ pub(super) struct Source {
     file: File,
     /// Where the records begin, if the input can be read again.
     start: Option<u64>,
-    /// Bytes from there, if that is known.
+    /// The length of the text, if it is known.
     pub(super) bytes: Option<u64>,
 }
 
@@ -32,11 +33,14 @@ impl Source {
             true => Some(file.stream_position()?),
             false => None,
         };
-        Ok(Source {
-            file,
-            start,
-            bytes: start.map(|start| metadata.len().saturating_sub(start)),
-        })
+        let is_text = |start: &u64| {
+            let mut magic = [0; 4];
+            file.read_exact_at(&mut magic, *start).is_err() || Compression::of(&magic).is_none()
+        };
+        let bytes = start
+            .filter(is_text)
+            .map(|start| metadata.len().saturating_sub(start));
+        Ok(Source { file, start, bytes })
     }
 
     pub(super) fn is_file(&self) -> bool {

@@ -1,0 +1,149 @@
+//! The output of `export`. A file gets its name only when it is complete.
+
+use std::fs::{File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+/// Where the records go.
+pub(super) enum Sink {
+    Stdout(io::Stdout),
+    /// A pipe or a device.
+    Special(File),
+    /// A file beside its final name until it is complete.
+    Growing {
+        file: NamedTempFile,
+        path: PathBuf,
+        replace: bool,
+    },
+}
+
+impl Sink {
+    pub(super) fn open(path: Option<&Path>, replace: bool) -> io::Result<Sink> {
+        let Some(path) = path else {
+            return Ok(Sink::Stdout(io::stdout()));
+        };
+        match path.metadata() {
+            Ok(metadata) if metadata.is_dir() => return Err(ErrorKind::IsADirectory.into()),
+            Ok(metadata) if !metadata.is_file() => {
+                return Ok(Sink::Special(File::options().write(true).open(path)?));
+            }
+            Ok(_) if !replace => return Err(exists()),
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        // As any new file: what the umask leaves of it.
+        let file = tempfile::Builder::new()
+            .prefix(".export-")
+            .permissions(Permissions::from_mode(0o666))
+            .tempfile_in(folder(path))?;
+        Ok(Sink::Growing {
+            file,
+            path: path.to_owned(),
+            replace,
+        })
+    }
+
+    /// All is written: a file is made durable and gets its name.
+    pub(super) fn complete(self) -> io::Result<()> {
+        match self {
+            Sink::Stdout(mut stdout) => stdout.flush(),
+            Sink::Special(_) => Ok(()),
+            Sink::Growing {
+                file,
+                path,
+                replace,
+            } => {
+                file.as_file().sync_all()?;
+                let named = match replace {
+                    true => file.persist(&path),
+                    false => file.persist_noclobber(&path),
+                };
+                match named {
+                    Ok(_) => sync_folder(&path),
+                    Err(error) if error.error.kind() == ErrorKind::AlreadyExists => Err(exists()),
+                    Err(error) => Err(error.error),
+                }
+            }
+        }
+    }
+}
+
+impl Write for Sink {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        match self {
+            Sink::Stdout(stdout) => stdout.write(text),
+            Sink::Special(file) => file.write(text),
+            Sink::Growing { file, .. } => file.write(text),
+        }
+    }
+
+    /// [`Sink::complete`] flushes.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn folder(path: &Path) -> &Path {
+    match path.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        _ => Path::new("."),
+    }
+}
+
+/// Makes the name of a file durable.
+fn sync_folder(path: &Path) -> io::Result<()> {
+    File::open(folder(path))?.sync_all()
+}
+
+fn exists() -> io::Error {
+    io::Error::new(
+        ErrorKind::AlreadyExists,
+        "exists; give --yes to replace it, or another name",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn export(path: &Path, replace: bool, text: &str) -> io::Result<()> {
+        let mut sink = Sink::open(Some(path), replace)?;
+        sink.write_all(text.as_bytes())?;
+        sink.complete()
+    }
+
+    #[test]
+    fn a_file_appears_when_it_is_complete() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("records.tsv");
+        let mut sink = Sink::open(Some(&path), false).expect("a sink");
+        sink.write_all(b"half").expect("written");
+        assert!(!path.exists());
+        drop(sink);
+        assert_eq!(folder.path().read_dir().expect("a folder").count(), 0);
+        export(&path, false, "whole").expect("written");
+        assert_eq!(std::fs::read(&path).expect("a file"), b"whole");
+    }
+
+    #[test]
+    fn a_file_is_replaced_only_when_asked() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("records.tsv");
+        export(&path, false, "old").expect("written");
+        let error = export(&path, false, "new").expect_err("refused");
+        assert!(error.to_string().contains("--yes"), "{error}");
+        assert_eq!(std::fs::read(&path).expect("a file"), b"old");
+        export(&path, true, "new").expect("written");
+        assert_eq!(std::fs::read(&path).expect("a file"), b"new");
+    }
+
+    #[test]
+    fn a_folder_is_no_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        assert!(export(folder.path(), true, "text").is_err());
+    }
+}

@@ -1,0 +1,78 @@
+//! Writes batches of records as raw or as transactional keys.
+
+use std::time::Duration;
+
+use tinykv_client::{BatchError, RawClient, TransactionClient};
+
+use super::fate::Fate;
+use super::read::Batch;
+use crate::records::{Moment, Record};
+
+/// How often undetermined records are sent again. Each attempt may take the time of a call.
+const RESENDS_MAX: usize = 8;
+
+/// The client that writes the records.
+#[derive(Clone)]
+pub(super) enum Target {
+    Raw(RawClient),
+    /// Each batch is one transaction.
+    Transactional(TransactionClient),
+}
+
+impl Target {
+    /// Writes a batch. With `resend`, undetermined records are sent again.
+    pub(super) async fn write(self, batch: Batch, resend: bool) -> (Batch, Fate) {
+        let mut fate = Fate::default();
+        self.send(&batch.records, &mut fate).await;
+        if resend {
+            for _ in 0..RESENDS_MAX {
+                let again = fate.to_repeat(&batch);
+                if again.is_empty() {
+                    break;
+                }
+                fate.resent += again.len() as u64;
+                self.send(&again, &mut fate).await;
+            }
+        }
+        (batch, fate)
+    }
+
+    /// Waits until the commits that run in the background have removed their locks.
+    pub(super) async fn settle(&self) {
+        if let Target::Transactional(client) = self {
+            client.settle().await;
+        }
+    }
+
+    async fn send(&self, records: &[Record], fate: &mut Fate) {
+        match self {
+            Target::Raw(client) => fate.on_answer(put(client, records).await),
+            Target::Transactional(client) => {
+                let committed = client.transaction(async |transaction| {
+                    for record in records {
+                        transaction.put(record.key.clone(), record.value.clone());
+                    }
+                    Ok(())
+                });
+                fate.on_commit(records, committed.await);
+            }
+        }
+    }
+}
+
+async fn put(client: &RawClient, records: &[Record]) -> Result<(), BatchError> {
+    if records.iter().all(|record| record.expires_at.is_none()) {
+        let pair = |record: &Record| (record.key.clone(), record.value.clone());
+        return client.batch_put(records.iter().map(pair).collect()).await;
+    }
+    let now = Moment::now();
+    let value = |record: &Record| {
+        // What expires while it is on its way lives for the shortest time there is.
+        let left = |at: Moment| at.since(now).unwrap_or(Duration::from_millis(1));
+        let ttl = record.expires_at.map(left);
+        (record.key.clone(), record.value.clone(), ttl)
+    };
+    client
+        .batch_put_with_ttls(records.iter().map(value).collect())
+        .await
+}
