@@ -27,6 +27,9 @@ use crate::schedule::OperatorIds;
 use crate::state::{Command, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};
 use crate::timestamps::{Draw, Oracle, Timestamp};
 
+/// The first cluster version that knows [`Command::RecordClockLag`].
+const CLOCK_LAG_FROM: u32 = 6;
+
 /// How often the loop runs while something is under way.
 const TICK: Duration = Duration::from_millis(50);
 /// The same when nothing is: whatever begins wakes it, so this is for what time alone brings. Well
@@ -360,7 +363,33 @@ impl LeaderLoop {
                 self.group.clock().hear_leader(time, now);
             }
         }
+        let lag_ms = self.group.state().read().clock_lag_ms();
+        self.group
+            .clock()
+            .restore_lag(Duration::from_millis(lag_ms));
         self.group.clock().begin(bound, wall, self.group.now());
+    }
+
+    /// Persists how far placement's time is behind the wall clock, if that has changed.
+    async fn record_clock_lag(&self, leadership: &Leadership) {
+        let (version, persisted) = {
+            let state = self.group.state().read();
+            (
+                state.cluster_version(),
+                Duration::from_millis(state.clock_lag_ms()),
+            )
+        };
+        let (wall, now) = (self.group.wall_clock(), self.group.now());
+        let lag = self.group.clock().new_lag(persisted, wall, now);
+        if let Some(lag) = lag.filter(|_| version >= CLOCK_LAG_FROM) {
+            let record = Command::RecordClockLag {
+                lag_ms: u64::try_from(lag.as_millis()).unwrap_or(u64::MAX),
+                time_ms: self.group.time_ms(),
+            };
+            if let Err(error) = self.group.propose(&record, Some(leadership.term)).await {
+                tracing::debug!("the lag of the clock was not recorded: {error}");
+            }
+        }
     }
 
     /// Tells the log when the wall clock is no longer what placement's time is, or is again.
@@ -420,6 +449,7 @@ impl LeaderLoop {
     async fn run_tick(&self, leadership: &Leadership) -> Pace {
         let mut pace = Pace::AtRest;
         self.watch_clock();
+        self.record_clock_lag(leadership).await;
         if let Err(error) = self.raise_bound(leadership).await {
             tracing::debug!("the timestamp bound was not raised: {error}");
             pace = Pace::UnderWay;

@@ -65,6 +65,8 @@ pub struct State {
     next_id: u64,
     /// No timestamp at or above this was served, milliseconds since the Unix epoch. Only grows.
     timestamp_bound_ms: u64,
+    /// How far placement's time is behind the leader's wall clock.
+    clock_lag_ms: u64,
     /// Whether the first regions are in.
     bootstrapped: bool,
     /// The cluster version in force (see `tinykv_node::version`). Only grows.
@@ -97,6 +99,7 @@ impl Default for State {
             cluster_id: 0,
             next_id: FIRST_ID,
             timestamp_bound_ms: 0,
+            clock_lag_ms: 0,
             bootstrapped: false,
             cluster_version: CLUSTER_VERSION_MIN,
             settings: Settings::default(),
@@ -128,6 +131,11 @@ impl State {
     /// No timestamp at or above this one was served, in milliseconds since the Unix epoch.
     pub fn timestamp_bound_ms(&self) -> u64 {
         self.timestamp_bound_ms
+    }
+
+    /// Returns how far placement's time was behind the leader's wall clock when that was last recorded.
+    pub fn clock_lag_ms(&self) -> u64 {
+        self.clock_lag_ms
     }
 
     /// Whether the first regions are in.
@@ -234,6 +242,11 @@ impl State {
             Command::ReserveIds { count } => self.reserve_ids(count, changes),
             Command::RaiseTimestampBound { bound_ms } => {
                 Ok(self.raise_timestamp_bound(bound_ms, changes))
+            }
+            Command::RecordClockLag { lag_ms, time_ms } => {
+                self.clock_lag_ms = lag_ms;
+                changes.push(RowChange::put_clock_lag(lag_ms));
+                Ok(self.raise_timestamp_bound(time_ms, changes))
             }
             Command::Bootstrap { store, regions } => self.bootstrap(store, regions, changes),
             Command::PutStore(store) => self.put_store(store, &Starts::default(), changes),

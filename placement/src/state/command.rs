@@ -61,6 +61,13 @@ pub enum Command {
         /// Milliseconds since the Unix epoch; a lower one than known changes nothing.
         bound_ms: u64,
     },
+    /// Records how far placement's time is behind the leader's wall clock. Needs cluster version 6.
+    RecordClockLag {
+        /// The difference in milliseconds.
+        lag_ms: u64,
+        /// Placement's time at the measurement; the timestamp bound is raised to it.
+        time_ms: u64,
+    },
     /// The first store brings the first regions. Only one store wins.
     Bootstrap {
         /// The store that holds them all.
@@ -197,6 +204,10 @@ impl Command {
             Command::RemoveMember { member } => out.u64(member.0),
             Command::ReserveIds { count } => out.u32(*count),
             Command::RaiseTimestampBound { bound_ms } => out.u64(*bound_ms),
+            Command::RecordClockLag { lag_ms, time_ms } => {
+                out.u64(*lag_ms);
+                out.u64(*time_ms);
+            }
             Command::Bootstrap { store, regions } => {
                 store.encode(&mut out);
                 out.list(regions, Encoder::region);
@@ -335,6 +346,10 @@ impl Command {
             },
             26 => Command::SetPolicy(decode_policy(&mut from)?),
             27 => Command::SetBackups(Backups::decode(&mut from)?),
+            28 => Command::RecordClockLag {
+                lag_ms: from.u64()?,
+                time_ms: from.u64()?,
+            },
             _ => return Err(from.error("unknown kind of command").into()),
         };
         from.end()?;
@@ -373,6 +388,7 @@ impl Command {
             Command::HoldHistory { .. } => 25,
             Command::SetPolicy(_) => 26,
             Command::SetBackups(_) => 27,
+            Command::RecordClockLag { .. } => 28,
         }
     }
 }

@@ -10,6 +10,7 @@
 //! | `g` | settings |
 //! | `h` | how far back transactional keys can be read; no row: to the beginning |
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
+//! | `l` | how far placement's time is behind the wall clock; no row: not at all |
 //! | `m` + member id | a member |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
@@ -41,6 +42,7 @@ const FORGOTTEN: u8 = b'f';
 const SETTINGS: u8 = b'g';
 const HISTORY: u8 = b'h';
 const KEPT_PREFIXES: u8 = b'k';
+const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
 const REGION: u8 = b'r';
 const STORE: u8 = b's';
@@ -115,6 +117,10 @@ impl RowChange {
 
     pub(super) fn put_version(version: u32) -> RowChange {
         put(CLUSTER_VERSION, None, |out| out.u32(version))
+    }
+
+    pub(super) fn put_clock_lag(lag_ms: u64) -> RowChange {
+        put(CLOCK_LAG, None, |out| out.u64(lag_ms))
     }
 
     pub(super) fn put_member(member: &MemberRecord) -> RowChange {
@@ -217,6 +223,7 @@ impl State {
                 self.forgotten.insert(StoreId(from.u64()?));
             }
             CLUSTER_VERSION => self.cluster_version = from.u32()?,
+            CLOCK_LAG => self.clock_lag_ms = from.u64()?,
             ACCESS => self.policy = decode_policy(&mut from)?,
             BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,

@@ -14,6 +14,12 @@
 //! key gets a time to live and none expires. Once all stores say that they know no time, or after
 //! `DECISION_TIME_MAX`, nothing has gone on, and the wall clock is right.
 //!
+//! # After a machine was paused
+//!
+//! The wall clock is then hours ahead, and placement's time needs twenty times as long to catch up. The leader
+//! persists this *lag*, and a cluster that starts anew subtracts it from its wall clock. Otherwise a restart
+//! would make time jump, and keys would expire early.
+//!
 //! What stays wrong: when placement and all stores start anew on a machine whose clock is ahead, that
 //! clock is believed.
 
@@ -43,6 +49,8 @@ const DECISION_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub struct PhysicalClock {
     state: State,
+    /// The persisted lag when the leadership began.
+    lag: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -84,6 +92,24 @@ impl PhysicalClock {
         matches!(self.state, State::Unknown) && !fits
     }
 
+    /// Sets the persisted lag. Call it before [`PhysicalClock::begin`].
+    pub fn restore_lag(&mut self, lag: Duration) {
+        self.lag = lag;
+    }
+
+    /// Returns the lag to persist, if the persisted one is out of date.
+    pub fn new_lag(&self, persisted: Duration, wall: Duration, now: Duration) -> Option<Duration> {
+        let lag = wall.saturating_sub(self.at(now)?);
+        let lag = if lag > DIFFERENCE_MAX {
+            lag
+        } else {
+            Duration::ZERO
+        };
+        let is_outdated =
+            lag.abs_diff(persisted) > DIFFERENCE_MAX || (lag.is_zero() && !persisted.is_zero());
+        is_outdated.then_some(lag)
+    }
+
     /// A leadership begins. `bound` is the persisted one of the timestamps.
     pub fn begin(&mut self, bound: Duration, wall: Duration, now: Duration) {
         if self.is_doubtful(bound, wall) {
@@ -123,7 +149,7 @@ impl PhysicalClock {
                 if !present.all(|store| ignorant.contains(&store)) {
                     return;
                 }
-                wall.max(*bound)
+                first_time(wall, self.lag, *bound)
             }
         };
         self.state = State::Known {
@@ -140,7 +166,7 @@ impl PhysicalClock {
                 if now < *since + DECISION_TIME_MAX {
                     return None;
                 }
-                wall.max(*bound)
+                first_time(wall, self.lag, *bound)
             }
             State::Known { .. } if planted(Mutant::WallClockAdopted) => wall,
             State::Known { time, at } => {
@@ -171,6 +197,15 @@ impl PhysicalClock {
             Some(time) if wall >= time => millis(wall - time),
             Some(time) => -millis(time - wall),
         }
+    }
+}
+
+/// Returns the time with which a cluster starts if no process has kept the time.
+fn first_time(wall: Duration, lag: Duration, bound: Duration) -> Duration {
+    match wall.saturating_sub(lag) {
+        time if time + BOUND_AHEAD_MAX >= bound => time.max(bound),
+        // The wall clock was set back since the lag was persisted.
+        _ => wall.max(bound),
     }
 }
 

@@ -140,6 +140,7 @@ impl<'a> Connection<'a> {
                 id: server.next_id(),
                 user: certified.name().map(str::to_owned),
                 scripts: Arc::clone(&server.scripts),
+                clock: server.clock.clone(),
                 ..Session::default()
             },
             certified,

@@ -47,6 +47,7 @@ mod inline;
 mod number;
 
 mod access;
+mod clock;
 mod command;
 mod glob;
 
@@ -94,6 +95,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+pub use clock::{Clock, Times};
 pub use transact::Multi;
 
 use command::{Call, Facts};
@@ -121,6 +123,8 @@ pub struct ServerParts {
     pub bytes_max: usize,
     /// Clock and randomness.
     pub env: Arc<dyn Env>,
+    /// Placement's time beside the wall clock.
+    pub clock: Clock,
     /// The memory of the process.
     pub memory: Memory,
     /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
@@ -176,6 +180,7 @@ pub struct RespServer {
     stores: Stores,
     /// What clients have sent of scripts.
     scripts: Arc<Scripts>,
+    clock: Clock,
     env: Arc<dyn Env>,
     memory: Memory,
     store: u64,
@@ -213,6 +218,7 @@ impl RespServer {
         RespServer {
             stores,
             scripts: Arc::default(),
+            clock: parts.clock,
             env: parts.env,
             memory: parts.memory,
             store: parts.store,

@@ -238,7 +238,12 @@ impl Store {
             let own = (node.handle(), calls.routes());
             let client = own_client(&settings, listening_on, own, stores);
             let process = (&env, &shares, &memory);
-            let parts = resp_parts(client, &settings, &identity, process);
+            let parts = resp_parts(
+                (client, Arc::clone(&reporting.clock)),
+                &settings,
+                &identity,
+                process,
+            );
             serve_resp(listener, parts, &mut registry, (&servers, &serving));
         }
         let (parts, health) = (fatal.clone(), health(told, node.handle()));
@@ -406,13 +411,19 @@ fn own_client(
 
 /// What the server for Redis's clients gets.
 fn resp_parts(
-    client: RawClient,
+    (client, clock): (RawClient, Arc<PlacementClock>),
     settings: &Settings,
     identity: &Identity,
     (env, shares, memory): (&Arc<dyn Env>, &memory::Shares, &Memory),
 ) -> ServerParts {
+    let machine = Arc::clone(env);
+    let times = move || tinykv_redis::Times {
+        placement: clock.at(machine.now()),
+        wall_ms: u64::try_from(machine.wall_clock().as_millis()).unwrap_or(u64::MAX),
+    };
     ServerParts {
         client,
+        clock: tinykv_redis::Clock::new(times),
         store: identity.member_id,
         cluster: identity.cluster_id,
         bytes_max: usize::try_from(shares.resp).unwrap_or(usize::MAX),

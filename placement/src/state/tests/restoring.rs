@@ -34,6 +34,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => (0..3_u64, 1..3_u32).prop_map(|(cluster_id, version)| Command::Found { cluster_id, version }),
         2 => (0..200_u32).prop_map(|count| Command::ReserveIds { count }),
         1 => any::<u64>().prop_map(|bound_ms| Command::RaiseTimestampBound { bound_ms }),
+        1 => any::<(u64, u64)>().prop_map(|(lag_ms, time_ms)| Command::RecordClockLag { lag_ms, time_ms }),
         4 => some_store.clone().prop_map(Command::PutStore),
         2 => some_store.prop_map(|store| {
             let regions = vec![region(1_001, "", "m", &[store.id.0]), region(1_002, "m", "", &[store.id.0])];

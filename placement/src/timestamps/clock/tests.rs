@@ -157,3 +157,36 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_restart_after_a_pause_keeps_the_lag() {
+    let seconds = Duration::from_secs;
+    let (start, pause) = (seconds(1_800_000_000), Duration::from_hours(8));
+    let mut clock = PhysicalClock::default();
+    clock.begin(Duration::ZERO, start, Duration::ZERO);
+    assert_eq!(
+        clock.new_lag(Duration::ZERO, start + seconds(2), seconds(1)),
+        None
+    );
+    let woken = start + pause + seconds(1);
+    assert_eq!(
+        clock.new_lag(Duration::ZERO, woken, seconds(1)),
+        Some(pause)
+    );
+    assert_eq!(clock.new_lag(pause, woken, seconds(1)), None);
+    assert_eq!(
+        clock.new_lag(pause, start + seconds(1), seconds(1)),
+        Some(Duration::ZERO)
+    );
+
+    // The cluster is down for a minute. In the second case the wall clock has come back meanwhile.
+    for wall in [start + pause + seconds(60), start + seconds(60)] {
+        let mut clock = PhysicalClock::default();
+        clock.restore_lag(pause);
+        clock.begin(start, wall, Duration::ZERO);
+        assert_eq!(
+            clock.follow(wall, DECISION_TIME_MAX),
+            Some(start + seconds(60))
+        );
+    }
+}

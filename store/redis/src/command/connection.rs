@@ -87,6 +87,7 @@ pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
     *session = Session {
         id: session.id,
         scripts: Arc::clone(&session.scripts),
+        clock: session.clock.clone(),
         ..Session::default()
     };
     Ok(Action::Speak(session.protocol, Reply::Simple("RESET")))

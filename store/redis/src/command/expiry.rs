@@ -13,20 +13,20 @@ use super::{Action, Arguments, Call, Reply, Session, Unit, syntax_error, told};
 
 type Plan = Result<Action, Reply>;
 
-pub(super) fn expire(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expire_at(arguments, Timing::After(Unit::Seconds))
+pub(super) fn expire(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expire_at(arguments, Timing::After(Unit::Seconds), session)
 }
 
-pub(super) fn pexpire(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expire_at(arguments, Timing::After(Unit::Milliseconds))
+pub(super) fn pexpire(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expire_at(arguments, Timing::After(Unit::Milliseconds), session)
 }
 
-pub(super) fn expireat(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expire_at(arguments, Timing::At(Unit::Seconds))
+pub(super) fn expireat(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expire_at(arguments, Timing::At(Unit::Seconds), session)
 }
 
-pub(super) fn pexpireat(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expire_at(arguments, Timing::At(Unit::Milliseconds))
+pub(super) fn pexpireat(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expire_at(arguments, Timing::At(Unit::Milliseconds), session)
 }
 
 pub(super) fn ttl(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -37,12 +37,12 @@ pub(super) fn pttl(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     time_left(arguments, Unit::Milliseconds)
 }
 
-pub(super) fn expiretime(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expires_at(arguments, Unit::Seconds)
+pub(super) fn expiretime(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expires_at(arguments, Unit::Seconds, session)
 }
 
-pub(super) fn pexpiretime(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    expires_at(arguments, Unit::Milliseconds)
+pub(super) fn pexpiretime(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    expires_at(arguments, Unit::Milliseconds, session)
 }
 
 pub(super) fn persist(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -50,13 +50,13 @@ pub(super) fn persist(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 /// `GETEX`: a value, and another expiry for it.
-pub(super) fn getex(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn getex(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let name = |word: &Bytes| word.to_ascii_lowercase();
     let expiry = match &arguments.words[1..] {
         [] => return Ok(Action::Call(Call::Get(arguments.key(0)?))),
         [option] if name(option) == b"persist" => NextExpiry::Never,
         [option, time] => match Timing::named(&name(option)) {
-            Some(timing) => timing.expiry(arguments, time)?,
+            Some(timing) => timing.expiry(arguments, time, session)?,
             None => return Err(syntax_error()),
         },
         _ => return Err(syntax_error()),
@@ -70,7 +70,7 @@ pub(super) fn getex(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 /// Sets an expiry; one that is over already removes the key.
-fn expire_at(arguments: &Arguments<'_>, timing: Timing) -> Plan {
+fn expire_at(arguments: &Arguments<'_>, timing: Timing, session: &Session) -> Plan {
     let only = condition(&arguments.words[2..])?;
     let time = arguments.number(1)?;
     let (Timing::After(unit) | Timing::At(unit)) = timing;
@@ -85,7 +85,8 @@ fn expire_at(arguments: &Arguments<'_>, timing: Timing) -> Plan {
             return Ok(Action::Call(Call::Remove(vec![key])));
         }
         (Timing::After(_), 1..) => NextExpiry::After(ms.unsigned_abs()),
-        (_, ms) => NextExpiry::At(PlacementTime(u64::try_from(ms).unwrap_or(0))),
+        (_, ..=0) => NextExpiry::At(PlacementTime(0)),
+        (_, ms) => NextExpiry::At(session.clock.read().to_placement(ms.unsigned_abs())),
     };
     let expire = steps::step(key, Change::Expire { expiry, only });
     Ok(Action::Call(Call::one(expire, Form::Count)))
@@ -128,7 +129,10 @@ fn time_left(arguments: &Arguments<'_>, unit: Unit) -> Plan {
     Ok(Action::Call(Call::TimeLeft { key, unit }))
 }
 
-fn expires_at(arguments: &Arguments<'_>, unit: Unit) -> Plan {
+fn expires_at(arguments: &Arguments<'_>, unit: Unit, session: &Session) -> Plan {
     let look = steps::step(arguments.key(0)?, Change::Read);
-    Ok(Action::Call(Call::one(look, Form::ExpiresAt(unit))))
+    Ok(Action::Call(Call::one(
+        look,
+        Form::ExpiresAt(unit, session.clock.read()),
+    )))
 }

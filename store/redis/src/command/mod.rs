@@ -55,6 +55,8 @@ pub(super) struct Session {
     pub(super) is_lost: bool,
     /// The scripts that the clients of the store have sent.
     pub(super) scripts: Arc<Scripts>,
+    /// Converts Unix times.
+    pub(super) clock: crate::Clock,
 }
 
 impl Session {

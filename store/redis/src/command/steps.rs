@@ -40,7 +40,7 @@ pub(crate) enum Form {
     /// How many of the keys existed.
     Existed,
     /// When the value from before expires, since 1970.
-    ExpiresAt(Unit),
+    ExpiresAt(Unit, crate::Times),
     /// How long it will live.
     TimeLeft(Unit),
 }
@@ -85,7 +85,9 @@ impl Form {
                 None => "none",
                 Some(_) => "string",
             }),
-            Form::ExpiresAt(unit) => time(first, unit, |value_ms, _| value_ms),
+            Form::ExpiresAt(unit, times) => time(first, unit, |at_ms, _| {
+                times.to_unix_ms(PlacementTime(at_ms))
+            }),
             Form::TimeLeft(unit) => time(first, unit, |_, left_ms| left_ms),
         }
     }
@@ -112,7 +114,7 @@ pub(crate) fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
 }
 
 /// A time of the value, as Redis answers it: -2 without a value, -1 without an expiry.
-fn time(outcome: &StepOutcome, unit: Unit, choose: fn(u64, u64) -> u64) -> Reply {
+fn time(outcome: &StepOutcome, unit: Unit, choose: impl Fn(u64, u64) -> u64) -> Reply {
     let Some(value) = &outcome.previous else {
         return Reply::Integer(-2);
     };

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use tinykv_client::{Condition, PutOptions};
 use tinykv_command::limits::TTL_MS_MAX;
 use tinykv_command::transaction::{Change, NextExpiry, Step};
-use tinykv_command::value::PlacementTime;
 
 use super::steps::{self, Form};
 use super::{Action, Arguments, Call, Reply, Session, Unit, checked_key, integer, syntax_error};
@@ -25,8 +24,8 @@ pub(super) fn mget(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::GetMany(arguments.keys()?)))
 }
 
-pub(super) fn set(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    let options = SetOptions::of(arguments, &arguments.words[2..])?;
+pub(super) fn set(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let options = SetOptions::of(arguments, &arguments.words[2..], session)?;
     let (key, value) = (arguments.key(0)?, arguments.words[1].clone());
     let options = match options {
         SetOptions {
@@ -158,7 +157,11 @@ struct SetOptions {
 
 impl SetOptions {
     /// Each thing may be said once. Times are looked at last, as in Redis.
-    fn of(arguments: &Arguments<'_>, words: &[Bytes]) -> Result<SetOptions, Reply> {
+    fn of(
+        arguments: &Arguments<'_>,
+        words: &[Bytes],
+        session: &Session,
+    ) -> Result<SetOptions, Reply> {
         let mut options = SetOptions {
             condition: Condition::Always,
             expiry: NextExpiry::Never,
@@ -182,7 +185,7 @@ impl SetOptions {
             }
         }
         if let Some((timing, word)) = time {
-            options.expiry = timing.expiry(arguments, word)?;
+            options.expiry = timing.expiry(arguments, word, session)?;
         }
         Ok(options)
     }
@@ -214,12 +217,13 @@ impl Timing {
         self,
         arguments: &Arguments<'_>,
         word: &[u8],
+        session: &Session,
     ) -> Result<NextExpiry, Reply> {
         let (Timing::After(unit) | Timing::At(unit)) = self;
         let ms = time_to_live(arguments, word, unit)?.as_millis() as u64;
         Ok(match self {
             Timing::After(_) => NextExpiry::After(ms),
-            Timing::At(_) => NextExpiry::At(PlacementTime(ms)),
+            Timing::At(_) => NextExpiry::At(session.clock.read().to_placement(ms)),
         })
     }
 }

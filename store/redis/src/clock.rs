@@ -1,0 +1,124 @@
+//! Converts the Unix times of Redis commands to and from placement's time.
+//!
+//! Both agree unless a wall clock has jumped, as after a pause of a virtual machine. Placement's time never
+//! jumps: it runs a twentieth faster or slower until it agrees again. Meanwhile a Unix time in a command refers
+//! to this store's wall clock, and is converted to the time that placement will have at that moment.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tinykv_command::value::PlacementTime;
+
+/// Placement's time changes its pace by this fraction while it is corrected.
+const SLEW: i64 = 20;
+
+/// A smaller difference is ignored, so that `EXPIRETIME` returns exactly what `EXPIREAT` was given.
+const DIFFERENCE_MS_MIN: u64 = 2_000;
+
+/// Both times at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Times {
+    /// Placement's time; 0 while it is unknown.
+    pub placement: PlacementTime,
+    /// The wall clock in milliseconds since 1970.
+    pub wall_ms: u64,
+}
+
+/// Reads both times. The default has no difference between them.
+#[derive(Clone, Default)]
+pub struct Clock(Option<Arc<dyn Fn() -> Times + Send + Sync>>);
+
+impl Clock {
+    /// Creates a clock that calls `read` for each command with a Unix time.
+    pub fn new(read: impl Fn() -> Times + Send + Sync + 'static) -> Clock {
+        Clock(Some(Arc::new(read)))
+    }
+
+    /// Returns both times if they differ, and equal times otherwise.
+    pub(crate) fn read(&self) -> Times {
+        let differ = |it: &Times| {
+            it.placement.0 > 0 && it.placement.0.abs_diff(it.wall_ms) > DIFFERENCE_MS_MIN
+        };
+        self.0
+            .as_ref()
+            .map(|read| read())
+            .filter(differ)
+            .unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Clock")
+    }
+}
+
+impl Times {
+    /// Returns the time that placement will have when the wall clock shows `unix_ms`.
+    pub(crate) fn to_placement(self, unix_ms: u64) -> PlacementTime {
+        let left = difference(unix_ms, self.wall_ms);
+        let left = left.saturating_add(self.correction(left / SLEW));
+        PlacementTime(self.placement.0.saturating_add_signed(left))
+    }
+
+    /// The inverse of [`Times::to_placement`].
+    pub(crate) fn to_unix_ms(self, time: PlacementTime) -> u64 {
+        let left = difference(time.0, self.placement.0);
+        let pace = SLEW + difference(self.wall_ms, self.placement.0).signum();
+        self.wall_ms
+            .saturating_add_signed(left.saturating_sub(self.correction(left / pace)))
+    }
+
+    /// Returns how much placement's time gains if it can be corrected by `most` milliseconds.
+    fn correction(self, most: i64) -> i64 {
+        let most = most.max(0);
+        difference(self.wall_ms, self.placement.0).clamp(-most, most)
+    }
+}
+
+fn difference(one: u64, other: u64) -> i64 {
+    let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    signed(one) - signed(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000;
+    const HOUR: u64 = 3_600_000;
+
+    fn times(wall_ms: u64) -> Times {
+        let placement = PlacementTime(NOW);
+        Clock::new(move || Times { placement, wall_ms }).read()
+    }
+
+    #[test]
+    fn clocks_that_agree_change_nothing() {
+        for unix_ms in [0, NOW + 7, i64::MAX.unsigned_abs()] {
+            assert_eq!(
+                times(NOW + 900).to_placement(unix_ms),
+                PlacementTime(unix_ms)
+            );
+            assert_eq!(times(NOW + 900).to_unix_ms(PlacementTime(unix_ms)), unix_ms);
+        }
+    }
+
+    #[test]
+    fn a_unix_time_follows_the_wall_clock() {
+        let wall_ms = NOW + 8 * HOUR;
+        assert_eq!(times(wall_ms).to_placement(wall_ms + 2_000).0, NOW + 2_100);
+        assert_eq!(times(wall_ms).to_placement(wall_ms - 5).0, NOW - 5);
+        // By then both agree again.
+        assert_eq!(
+            times(wall_ms).to_placement(NOW + 500 * HOUR).0,
+            NOW + 500 * HOUR
+        );
+        for wall_ms in [wall_ms, NOW - 8 * HOUR] {
+            for left in [1, 999, HOUR, 159 * HOUR, 161 * HOUR] {
+                let time = times(wall_ms).to_placement(wall_ms + left);
+                assert!(times(wall_ms).to_unix_ms(time).abs_diff(wall_ms + left) <= 1);
+            }
+        }
+    }
+}
