@@ -92,6 +92,27 @@ impl Authority<'_> {
         self.tls(name).map(drop)
     }
 
+    /// Returns the hosts for the certificate that replaces `name`: those given, or else the present ones.
+    pub(crate) fn renewed_hosts(
+        self,
+        name: &str,
+        given: Vec<String>,
+    ) -> Result<Vec<String>, Failure> {
+        let path = self.certificate(name);
+        let present = std::fs::read(&path)
+            .ok()
+            .and_then(|pem| tinykv_tls::hosts(&pem));
+        match present {
+            Some(present) if given.is_empty() => Ok(present),
+            Some(present) if present.is_empty() => Err(Failure::Refused(format!(
+                "{} is a user's certificate, and --host would give it the rights of a process: leave \
+                 --host out, or choose another name",
+                path.display()
+            ))),
+            _ => Ok(given),
+        }
+    }
+
     /// Stops trusting all authorities but the one that issues.
     pub(crate) fn retire(self) -> Result<(), Failure> {
         private::write(&self.certificate(CA), &self.issuing()?, Readers::All)

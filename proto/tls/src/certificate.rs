@@ -1,5 +1,6 @@
 //! The few facts of a certificate that TinyKV acts on.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
@@ -38,6 +39,25 @@ impl Certificate {
             not_after: time(certificate.validity().not_after),
         })
     }
+}
+
+/// Returns the DNS names and IP addresses of the first certificate in a PEM file, or `None` if it has no
+/// certificate.
+pub fn hosts(pem: &[u8]) -> Option<Vec<String>> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pem).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let extension = certificate.subject_alternative_name().ok()?;
+    let names = extension.iter().flat_map(|it| &it.value.general_names);
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            Some(address.ok()?.to_string())
+        }
+        _ => None,
+    };
+    Some(names.filter_map(host).collect())
 }
 
 fn name<'a>(certificate: &'a X509Certificate<'a>) -> Option<&'a str> {

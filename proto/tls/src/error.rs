@@ -41,6 +41,8 @@ pub enum TlsError {
         "the certificate {path} cannot identify a client ({cause}): issue one of X.509 version 3 for client authentication"
     )]
     Unsuited { path: PathBuf, cause: String },
+    #[error("{path} {reason}")]
+    Rejected { path: PathBuf, reason: String },
     #[error("the token has characters that no token has: copy it again")]
     Token,
 }

@@ -19,7 +19,7 @@ mod error;
 mod material;
 mod tls;
 
-pub use certificate::{Certificate, PROCESS_UNIT};
+pub use certificate::{Certificate, PROCESS_UNIT, hosts};
 pub use credentials::{Channel, Credentials};
 pub use error::TlsError;
 pub use material::read_private;

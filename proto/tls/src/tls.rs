@@ -24,6 +24,9 @@ const NOTICE: Duration = Duration::from_hours(30 * 24);
 /// A connection without or with TLS.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
+/// Accepts an own certificate, or says what is wrong with it.
+type Requirement = Arc<dyn Fn(&Certificate) -> Result<(), String> + Send + Sync>;
+
 /// An authority to trust, and optionally a certificate to show. Cheap to clone.
 ///
 /// The files are in PEM format. They may be replaced at any time: new connections use the new ones.
@@ -31,6 +34,7 @@ pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 pub struct Tls {
     paths: Arc<Files<PathBuf>>,
     state: Arc<Mutex<State>>,
+    requirement: Option<Requirement>,
 }
 
 struct State {
@@ -77,7 +81,37 @@ impl Tls {
         Ok(Tls {
             paths: Arc::new(paths),
             state: Arc::new(Mutex::new(state)),
+            requirement: None,
         })
+    }
+
+    /// Makes a further check of the own certificate, now and whenever its file changes. A changed certificate
+    /// that fails it is not used. Clones made earlier do not make the check.
+    ///
+    /// # Errors
+    /// The present certificate fails the check.
+    pub fn requiring(
+        mut self,
+        check: impl Fn(&Certificate) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Result<Tls, TlsError> {
+        self.requirement = Some(Arc::new(check));
+        let material = self.state.lock().material.clone();
+        self.check_requirement(&material)?;
+        Ok(self)
+    }
+
+    fn check_requirement(&self, material: &Material) -> Result<(), TlsError> {
+        match (
+            &self.requirement,
+            material.chain.first(),
+            &self.paths.identity,
+        ) {
+            (Some(check), Some(own), Some((path, _))) => check(own).map_err(|reason| {
+                let path = path.clone();
+                TlsError::Rejected { path, reason }
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// The certificates in use: the own one first, the authorities last.
@@ -157,7 +191,11 @@ impl Tls {
         };
         let loaded = self.paths.read().and_then(|contents| {
             let is_new = contents != known.contents;
-            is_new.then(|| self.paths.check(contents)).transpose()
+            let material = is_new.then(|| self.paths.check(contents)).transpose()?;
+            material
+                .iter()
+                .try_for_each(|it| self.check_requirement(it))?;
+            Ok(material)
         });
         let mut state = self.state.lock();
         let former = std::mem::replace(&mut state.problem, loaded.as_ref().err().cloned());

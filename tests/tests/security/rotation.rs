@@ -116,3 +116,35 @@ impl Secured {
         }
     }
 }
+
+#[tokio::test]
+async fn a_renewal_cannot_lock_clients_out() {
+    let secured = Secured::running().await;
+    let hosts =
+        || tinykv_tls::hosts(&std::fs::read(secured.file("certs/process.crt")).expect("a file"));
+    let before = hosts();
+    assert!(before.as_ref().is_some_and(|it| !it.is_empty()));
+    secured.done("cert issue process --replace").await;
+    assert_eq!(hosts(), before);
+    secured
+        .refused(
+            "cert issue admin --replace --host localhost",
+            "a user's certificate",
+        )
+        .await;
+
+    // A process would not start with these files.
+    for kind in ["crt", "key"] {
+        let (from, to) = (
+            format!("certs/admin.{kind}"),
+            format!("certs/process.{kind}"),
+        );
+        std::fs::copy(secured.file(&from), secured.file(&to)).expect("copied");
+    }
+    let is_refused = async || {
+        let output = secured.ctl("status -o table").await;
+        String::from_utf8_lossy(&output.stdout).contains("is a user's certificate")
+    };
+    secured.until("the refusal in the status", is_refused).await;
+    secured.done("put a/renewed 1").await;
+}

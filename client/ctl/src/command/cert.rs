@@ -35,7 +35,7 @@ enum CertCommand {
         /// Days for which it is valid
         #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
-        /// Replace the files if they exist
+        /// Replace the files if they exist; the hosts stay unless --host is given
         #[arg(long)]
         replace: bool,
     },
@@ -85,6 +85,7 @@ impl Cert {
                 if !replace {
                     absent(&name, "give --replace to renew it")?;
                 }
+                let host = authority.renewed_hosts(&name, host)?;
                 authority.issue(&name, &host, days)?;
                 match host.is_empty() {
                     true => (files(&name), "it identifies the user of that name"),

@@ -66,15 +66,17 @@ impl SecurityArgs {
                 ));
             }
         };
-        let tls =
-            Tls::with_certificate(authority, certificate, key).map_err(Failure::configuration)?;
-        if !self.is_process(&tls.certificates()[0]) {
-            return Err(Failure::configuration(format!(
-                "{} is a user's certificate: issue one with --host, which has OU={PROCESS_UNIT}, or give its \
-                 name to --tls-process-names of all processes",
-                certificate.display()
-            )));
-        }
+        let rules = self.clone();
+        let is_process = move |own: &Certificate| match rules.is_process(own) {
+            true => Ok(()),
+            false => Err(format!(
+                "is a user's certificate: issue one with --host, which has OU={PROCESS_UNIT}, or give its \
+                 name to --tls-process-names of all processes"
+            )),
+        };
+        let tls = Tls::with_certificate(authority, certificate, key)
+            .and_then(|tls| tls.requiring(is_process))
+            .map_err(Failure::configuration)?;
         Ok(match self.requires_tls() {
             true => Credentials::certificate(tls),
             false => Credentials::opportunistic(tls),
