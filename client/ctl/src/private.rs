@@ -2,6 +2,7 @@
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
@@ -50,4 +51,13 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 /// A secret without the line end that an editor or `echo` adds.
 pub(crate) fn without_line_end(text: &str) -> String {
     text.trim_end_matches(['\r', '\n']).to_owned()
+}
+
+/// Makes standard output readable by its owner alone, if it is redirected to a file.
+pub(crate) fn protect_stdout() -> io::Result<()> {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    match file.metadata()?.is_file() {
+        true => file.set_permissions(Permissions::from_mode(0o600)),
+        false => Ok(()),
+    }
 }

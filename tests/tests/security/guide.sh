@@ -41,9 +41,25 @@ done < <(awk '/^```$/ { exit } inside; /^```console/ { inside = 1 }' "$2")
 until [ "$(tinykv-ctl store list | grep -o '"up"' | wc -l)" = 3 ] && tinykv-ctl status; do sleep 0.2; done
 for pair in shop:blog blog:shop; do
     own=${pair%:*}
-    TINYKV_TOKEN=$(cat "certs/$own.token") tinykv-ctl put "$own/1" mine
+    tinykv-ctl --token-file "certs/$own.token" put "$own/1" mine
     TINYKV_TOKEN=$(cat "certs/$own.token") tinykv-ctl get "${pair#*:}/1" 2>&1 | grep "user $own lacks read"
 done
+# The later blocks, with a password for the commands that ask for one.
+while read -r command; do
+    eval "$command" <<< "a long enough password"
+done < <(sed -n 's/^\$ //p' "$2")
+
+# A clone is used with the identity that made it.
+hint=$(tinykv-ctl -o table clone create trial --port-offset 1000)
+eval "${hint#*use it with: }"
+tinykv-ctl clone delete trial --yes
+
+# The saved profile must not take the commands that a playground prints.
+ip link set lo up
+"$program" playground --stores 1 --data-dir playground > playground.log &
+until grep -q 'put greeting' playground.log; do sleep 0.1; done
+grep -e '-u 127.0.0.1:2379 put greeting' playground.log
+
 tinykv-ctl check --all
 tinykv-ctl auth disable
 tinykv-ctl status | grep "listens on 10.0.0.2:20160 without authentication"

@@ -138,6 +138,11 @@ impl UserCommand {
             _ if steps.is_empty() => Err(incomplete()),
             None => change_and_show(global, &steps).await,
             Some(token) => {
+                private::protect_stdout().map_err(|error| {
+                    Failure::Refused(format!(
+                        "cannot make the output file private ({error}): write the token to a file of your own"
+                    ))
+                })?;
                 let revision = change(global, &steps).await?;
                 global.answer(&json!({ "revision": revision, "token": token }), &token);
                 Ok(())
