@@ -12,6 +12,7 @@ use tinykv_access::Policy;
 use tinykv_client::{Credentials, Tls};
 
 use crate::command::Failure;
+use crate::playground::banner::quote;
 use crate::private::{self, Readers};
 use crate::status::address_in;
 
@@ -63,12 +64,16 @@ pub(crate) struct Profile {
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
+    /// The flags that select this identity in a command line, each after a space.
+    #[serde(skip)]
+    pub(crate) flags: String,
 }
 
 impl ProfileArgs {
     /// The profile that applies, with flags and environment over it. An identity replaces the profile's whole.
     pub(crate) fn resolve(&self, placement: &[String]) -> Result<Profile, Failure> {
-        let saved = self.saved(placement)?;
+        let (name, saved) = self.saved(placement)?.unzip();
+        let saved = saved.unwrap_or_default();
         let secret = |file: &Option<PathBuf>, variable| match file {
             Some(file) => private::read(file).map(|text| Some(private::without_line_end(&text))),
             None => Ok(env::var(variable).ok()),
@@ -85,12 +90,14 @@ impl ProfileArgs {
             user: self.user.clone(),
             password: None,
             token: secret(&self.token_file, "TINYKV_TOKEN")?,
+            flags: String::new(),
         };
         let has_identity = given.tls_cert.is_some()
             || given.tls_key.is_some()
             || given.user.is_some()
             || given.token.is_some();
         let mut profile = if has_identity { given } else { saved };
+        profile.flags = self.flags(name);
         profile.tls_ca = absolute(&self.tls_ca).or(profile.tls_ca);
         if !placement.is_empty() {
             profile.placement = placement.to_vec();
@@ -111,26 +118,54 @@ impl ProfileArgs {
         Ok(profile)
     }
 
-    fn saved(&self, placement: &[String]) -> Result<Profile, Failure> {
+    /// Returns the flags that select the same identity, each after a space.
+    fn flags(&self, profile: Option<String>) -> String {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
+        let all = [
+            ("profile", profile),
+            ("tls-ca", path(&self.tls_ca)),
+            ("tls-cert", path(&self.tls_cert)),
+            ("tls-key", path(&self.tls_key)),
+            ("user", self.user.clone()),
+            ("password-file", path(&self.password_file)),
+            ("token-file", path(&self.token_file)),
+        ];
+        let flag =
+            |(name, value): (&str, Option<String>)| Some(format!(" --{name} {}", quote(&value?)));
+        all.into_iter().filter_map(flag).collect()
+    }
+
+    /// Returns the saved profile that applies, with its name.
+    fn saved(&self, placement: &[String]) -> Result<Option<(String, Profile)>, Failure> {
         let mut all = Profile::all()?;
         if let Some(name) = &self.profile {
-            return all.remove(name).ok_or_else(|| unknown(name));
+            return all
+                .remove_entry(name)
+                .map(Some)
+                .ok_or_else(|| unknown(name));
         }
         let is_given = |member: &String| {
             placement
                 .iter()
                 .any(|it| address_in(it) == address_in(member))
         };
-        let default = all.remove(DEFAULT);
-        let found = match placement {
+        let default = all.remove_entry(DEFAULT);
+        Ok(match placement {
             [] => default,
             _ => default
                 .into_iter()
-                .chain(all.into_values())
-                .find(|it| it.placement.iter().any(is_given)),
-        };
-        Ok(found.unwrap_or_default())
+                .chain(all)
+                .find(|(_, it)| it.placement.iter().any(is_given)),
+        })
     }
+}
+
+/// Returns whether a command without `-u` may go to another cluster than the one on this machine.
+pub(crate) fn has_default() -> bool {
+    ["TINYKV_PLACEMENT", "TINYKV_PROFILE"]
+        .iter()
+        .any(|name| env::var_os(name).is_some())
+        || Profile::all().is_ok_and(|all| all.contains_key(DEFAULT))
 }
 
 impl Profile {

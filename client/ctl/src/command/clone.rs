@@ -189,7 +189,10 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
                 let outcome = json!({"name": name, "state": "running", "cluster_id": clone.cluster_id, "placement": address});
                 global.show(
                     &outcome,
-                    &format!("clone {name} runs; use it with: tinykv-ctl -u {address} status"),
+                    &format!(
+                        "clone {name} runs; use it with: tinykv-ctl -u {address}{} status",
+                        global.identity_flags
+                    ),
                 );
                 return Ok(());
             }

@@ -41,6 +41,9 @@ pub(crate) struct Global {
     pub(super) security: ProfileArgs,
     #[arg(skip)]
     pub(crate) credentials: Credentials,
+    /// The flags with which a suggested command gets the same identity, each after a space.
+    #[arg(skip)]
+    pub(crate) identity_flags: String,
 }
 
 impl Global {

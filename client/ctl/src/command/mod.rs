@@ -201,6 +201,7 @@ impl Cli {
             let profile = self.global.security.resolve(&self.global.placement)?;
             self.global.credentials = profile.credentials()?;
             self.global.placement = profile.placement;
+            self.global.identity_flags = profile.flags;
         }
         let global = &self.global;
         match self.command {

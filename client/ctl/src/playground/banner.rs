@@ -34,7 +34,7 @@ pub(crate) fn banner(
     let placement = members.first().copied().unwrap_or_default();
     // All members: any of them may be killed.
     let ctl = match (port_offset, members.len()) {
-        (0, 0 | 1) => binary(),
+        (0, 0 | 1) if !crate::profile::has_default() => binary(),
         _ => format!("{} -u {}", binary(), members.join(",")),
     } + &identity(FLAGS);
     let mut lines = vec![
@@ -112,7 +112,7 @@ fn binary() -> String {
 }
 
 /// As a shell reads it back.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

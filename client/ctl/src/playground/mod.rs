@@ -5,7 +5,7 @@
 //! every region has its replicas, prints lines to copy, reports processes that end, and stops all
 //! of them when it is told to. Data is kept with `--tag` or `--data-dir` and removed otherwise.
 
-mod banner;
+pub(crate) mod banner;
 mod certificates;
 mod directory;
 mod layout;
