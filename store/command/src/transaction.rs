@@ -261,6 +261,32 @@ impl Step {
 
     /// The keys it may change.
     pub fn written_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.keys().filter(|_| self.change != Change::Read)
+        let is_read_only = matches!(
+            self.change,
+            Change::Read | Change::Copy { moves: false, .. }
+        );
+        self.keys().skip(usize::from(is_read_only))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_writes_its_source_only_if_it_moves() {
+        for (moves, written) in [(false, &["to"][..]), (true, &["from", "to"])] {
+            let step = Step {
+                key: Bytes::from_static(b"from"),
+                when: When::Always,
+                change: Change::Copy {
+                    to: Bytes::from_static(b"to"),
+                    replaces: false,
+                    moves,
+                },
+                tells_payload: false,
+            };
+            assert!(step.written_keys().eq(written));
+        }
     }
 }

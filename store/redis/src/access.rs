@@ -66,6 +66,11 @@ pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
                 queue.steps().flat_map(|step| step.written_keys()),
             )
         }
+        Call::Transact { transaction, .. } => {
+            caller.check_keys(Read, Raw, transaction.keys())?;
+            let steps = transaction.steps.iter();
+            caller.check_keys(Write, Raw, steps.flat_map(|step| step.written_keys()))
+        }
         call => match call.access() {
             Access::Read(keys) => caller.check_keys(Read, Raw, keys),
             Access::Write(keys) => caller.check_keys(Write, Raw, keys),
