@@ -14,7 +14,11 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
  && cp target/release/tinykv-ctl target/release/tinykv-placement target/release/tinykv-store /out/
 
 FROM debian:bookworm-slim
-RUN useradd --system --uid 10001 --no-create-home tinykv \
+# Backups to S3 and Google Cloud Storage need the public authorities.
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends ca-certificates \
+ && rm -rf /var/lib/apt/lists/* \
+ && useradd --system --uid 10001 --no-create-home tinykv \
  && install -d -o tinykv -g tinykv /data
 COPY --from=build /out/ /usr/local/bin/
 USER tinykv

@@ -17,6 +17,8 @@ x-common: &common
 
 x-placement: &placement
   <<: *common
+  # Without a limit, each process plans with half of the machine's memory.
+  mem_limit: 256m
   command:
     - tinykv-placement
     - --addr=0.0.0.0:2379
@@ -25,6 +27,7 @@ x-placement: &placement
 
 x-store: &store
   <<: *common
+  mem_limit: 1g
   depends_on: [placement-1, placement-2, placement-3]
   command:
     - tinykv-store
