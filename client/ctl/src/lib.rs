@@ -52,7 +52,10 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are no failure; if printing fails, there is nothing left to do.
-            let _ = error.print();
+            match command::hint(&error) {
+                Some(hint) => output::note(&hint),
+                None => drop(error.print()),
+            }
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };

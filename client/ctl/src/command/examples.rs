@@ -8,7 +8,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The command line with its examples.
 pub(super) fn command() -> Command {
-    Cli::command().mut_subcommands(|command| with_examples(command, ""))
+    super::help::grouped(Cli::command()).mut_subcommands(|command| with_examples(command, ""))
 }
 
 fn with_examples(command: Command, parents: &str) -> Command {

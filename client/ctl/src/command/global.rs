@@ -26,16 +26,20 @@ pub(crate) struct Global {
         value_delimiter = ',',
         global = true
     )]
+    #[arg(help_heading = "Global options")]
     pub(crate) placement: Vec<String>,
     /// Output format [default: table on a terminal, json in a pipe; commands about keys, such as get
     /// and scan, print plain text in both]
     #[arg(short, long, value_enum, global = true)]
+    #[arg(help_heading = "Global options")]
     pub(super) output: Option<Output>,
     /// How keys are given, and how keys and values are printed
     #[arg(long, value_enum, default_value_t, global = true)]
+    #[arg(help_heading = "Global options")]
     pub(crate) format: Format,
     /// Timeout of a call in seconds [default: 10; with --wait: none]
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
+    #[arg(help_heading = "Global options")]
     pub(crate) timeout: Option<Duration>,
     #[command(flatten)]
     pub(super) security: ProfileArgs,

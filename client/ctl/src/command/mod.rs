@@ -18,6 +18,7 @@ mod export;
 mod failure;
 mod global;
 mod grant;
+mod help;
 mod import;
 mod keep;
 mod key_kind;
@@ -53,6 +54,7 @@ use clap::{FromArgMatches, Parser, Subcommand};
 
 pub(crate) use failure::Failure;
 pub(crate) use global::Global;
+pub(crate) use help::hint;
 
 use crate::bench::Bench;
 use crate::playground::{self, PlaygroundArgs, Report};

@@ -1,0 +1,118 @@
+//! The grouped list of commands in `--help`, and hints for words that other tools use.
+
+use std::fmt::Write;
+
+use clap::Command;
+use clap::error::ContextKind;
+
+/// Headings, and the commands below each.
+const GROUPS: [(&str, &str); 7] = [
+    (
+        "Getting started",
+        "playground status doctor profile completion",
+    ),
+    (
+        "Keys",
+        "put get del scan watch count checksum cas incr append ttl expire persist txn",
+    ),
+    (
+        "Files and backups",
+        "import export backup restore clone recover",
+    ),
+    ("Cluster", "region store member operator config log-level"),
+    ("Explanations", "explain simulate timeline scheduler"),
+    ("Checks", "check verify bench"),
+    ("Security", "cert user role auth"),
+];
+
+/// Words of `etcdctl` and `redis-cli`, and what to type instead.
+const HINTS: [(&str, &str); 9] = [
+    (
+        "--endpoints",
+        "-u HOST:PORT,… with the addresses of placement",
+    ),
+    ("endpoint", "`tinykv-ctl status`"),
+    (
+        "snapshot",
+        "`tinykv-ctl backup create DIR --wait`, and `tinykv-ctl restore DIR`",
+    ),
+    ("set", "`tinykv-ctl put KEY VALUE`"),
+    (
+        "version",
+        "`tinykv-ctl --version`; `tinykv-ctl doctor` checks the versions in the cluster",
+    ),
+    ("keys", "`tinykv-ctl scan --keys-only`"),
+    ("ping", "`tinykv-ctl status`"),
+    ("info", "`tinykv-ctl status`"),
+    ("dbsize", "`tinykv-ctl count`"),
+];
+
+/// Replaces the flat list of commands in the help by groups.
+pub(super) fn grouped(command: Command) -> Command {
+    let style = *command.get_styles().get_header();
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    // Writing to a string cannot fail.
+    for (heading, names) in GROUPS {
+        let _ = write!(template, "\n{style}{heading}:{style:#}\n");
+        for it in names
+            .split(' ')
+            .filter_map(|name| command.find_subcommand(name))
+        {
+            let about = it.get_about().unwrap_or_default();
+            let _ = writeln!(template, "  {:<11} {about}", it.get_name());
+        }
+    }
+    let _ = write!(
+        template,
+        "\n{style}Global options:{style:#}\n{{options}}{{after-help}}"
+    );
+    command.help_template(template)
+}
+
+/// Returns a hint for a command line that was refused because of a word of another tool.
+pub(crate) fn hint(error: &clap::Error) -> Option<String> {
+    let kinds = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg];
+    let word = kinds
+        .into_iter()
+        .find_map(|kind| error.get(kind))?
+        .to_string();
+    let (_, instead) = HINTS
+        .iter()
+        .find(|(foreign, _)| word.eq_ignore_ascii_case(foreign))?;
+    Some(format!("tinykv-ctl: there is no `{word}`; use {instead}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Cli, examples};
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|it| it.1.split(' ')).collect();
+        let command = examples::command();
+        let mut all: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
+        listed.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(listed, all);
+    }
+
+    #[test]
+    fn words_of_other_tools_get_a_hint() {
+        for (line, expected) in [
+            ("--endpoints=a:1 get k", "-u HOST:PORT"),
+            ("get k --endpoints a:1", "-u HOST:PORT"),
+            ("endpoint health", "status"),
+            ("snapshot save file", "backup create"),
+            ("SET a b", "put KEY"),
+            ("version", "--version"),
+        ] {
+            let words = ["tinykv-ctl"].into_iter().chain(line.split(' '));
+            let error = Cli::read(&words.map(Into::into).collect::<Vec<_>>()).expect_err(line);
+            assert!(
+                hint(&error).is_some_and(|it| it.contains(expected)),
+                "{line}"
+            );
+        }
+    }
+}
