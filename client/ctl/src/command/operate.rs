@@ -55,7 +55,7 @@ pub(crate) struct Waiting {
 The region keeps its id and the keys below the first KEY. Without --region, the region that holds the \
 first KEY is split. With --region and without KEY, the region is split in the middle.")]
 pub(crate) struct Split {
-    /// First key of each new region, in ascending order, in the format of --format
+    /// First key of each new region, in ascending order, in the format of --format; each region that contains one is split by an operator of its own
     #[arg(value_name = "KEY", required_unless_present = "region")]
     keys: Vec<String>,
     /// Region to split
@@ -140,14 +140,30 @@ impl Split {
                 ))
             })
             .collect::<Result<Vec<Bytes>, Failure>>()?;
-        let request = AddOperatorRequest {
-            region_id: self.region.unwrap_or_default(),
-            key: keys.first().cloned().unwrap_or_default(),
-            action: Some(Action::Split(SplitAtKeys { keys })),
-            ..AddOperatorRequest::default()
+        let groups = match self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
+            true => by_region(global, &keys).await?,
+            // Placement explains what is wrong with the order.
+            false => vec![keys],
         };
-        give(global, request, self.waiting).await
+        for keys in groups {
+            let request = AddOperatorRequest {
+                region_id: self.region.unwrap_or_default(),
+                key: keys.first().cloned().unwrap_or_default(),
+                action: Some(Action::Split(SplitAtKeys { keys })),
+                ..AddOperatorRequest::default()
+            };
+            give(global, request, self.waiting).await?;
+        }
+        Ok(())
     }
+}
+
+/// Groups ascending keys by the region that contains them.
+async fn by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
+    let regions = overview_with_regions(&global.link()).await?.region_list;
+    let position = |key: &Bytes| regions.partition_point(|region| region.start <= *key);
+    let groups = keys.chunk_by(|one, next| position(one) == position(next));
+    Ok(groups.map(<[Bytes]>::to_vec).collect())
 }
 
 impl Merge {
