@@ -1,6 +1,6 @@
-// The latency chart and the heat map. Both have the same axis of time.
+// The charts of latency and throughput, and the heat map. All have the same axis of time.
 
-import { clock, key, latency } from "./text.js";
+import { clock, key, latency, number } from "./text.js";
 
 export const SAMPLE_MS = 5000;
 const HEAT = [[27, 23, 64], [106, 35, 130], [200, 67, 107], [249, 142, 60], [252, 243, 168]];
@@ -38,7 +38,7 @@ function frame(canvas, { from, to }) {
 
 export function drawLatency(canvas, view) {
   const { pen, left, width, top, bottom, x, label, fill } = frame(canvas, view);
-  const powers = view.samples.flatMap((it) => [it.p50_us, it.p99_us]).filter(Boolean).map(Math.log10);
+  const powers = view.samples.flatMap((it) => [it.reads, it.writes]).flatMap((it) => [it.p50_us, it.p99_us]).filter(Boolean).map(Math.log10);
   const [low, high] = [Math.floor(Math.min(2, ...powers)), Math.ceil(Math.max(4, ...powers))];
   const y = (us) => bottom - ((Math.log10(us) - low) / (high - low)) * (bottom - top);
   for (let power = low; power <= high; power++) {
@@ -51,17 +51,41 @@ export function drawLatency(canvas, view) {
     pen.fillStyle = colour("warn");
     pen.fill(new Path2D(`M${at + 0.5} ${bottom - 8}l5 8h-10z`));
   }
-  for (const series of ["p50", "p99"]) {
-    Object.assign(pen, { strokeStyle: colour(series), lineWidth: 2, lineJoin: "round", lineCap: "round" }).beginPath();
-    let last = 0;
-    for (const sample of view.samples.filter((it) => it.p50_us)) {
-      const point = [x(sample.at_ms - SAMPLE_MS / 2), y(sample[`${series}_us`])];
-      if (sample.at_ms - last > 1.8 * SAMPLE_MS) pen.moveTo(point[0] - 2, point[1]);
-      pen.lineTo(...point);
-      last = sample.at_ms;
-    }
-    pen.stroke();
+  for (const [kind, name] of [["reads", "p50"], ["writes", "p99"]]) {
+    const height = (us) => (us ? y(us) : undefined);
+    drawLine({ pen, x }, view, name, [], (sample) => height(sample[kind].p50_us));
+    drawLine({ pen, x }, view, name, [2, 5], (sample) => height(sample[kind].p99_us));
   }
+}
+
+export function drawRates(canvas, view) {
+  const { pen, left, width, top, bottom, x, label, fill } = frame(canvas, view);
+  const series = { bad: (it) => it.failed_per_s, p50: (it) => it.reads.per_s, p99: (it) => it.writes.per_s };
+  const most = Math.max(10, ...Object.values(series).flatMap((rate) => view.samples.map(rate)));
+  const power = 10 ** Math.floor(Math.log10(most));
+  const high = Math.ceil(most / power) * power;
+  const y = (rate) => bottom - (rate / high) * (bottom - top);
+  for (const rate of [0, high / 2, high]) {
+    fill(colour("line"), left, Math.round(y(rate)), width, 1);
+    label(`${number(rate)}/s`, y(rate));
+  }
+  for (const [name, rate] of Object.entries(series)) {
+    drawLine({ pen, x }, view, name, [], (sample) => (rate(sample) ? y(rate(sample)) : undefined));
+  }
+}
+
+// Draws a line through the samples for which `height` is defined, with gaps between them.
+function drawLine({ pen, x }, view, name, dashes, height) {
+  Object.assign(pen, { strokeStyle: colour(name), lineWidth: 2, lineJoin: "round", lineCap: "round" }).beginPath();
+  pen.setLineDash(dashes);
+  let last = 0;
+  for (const sample of view.samples.filter((it) => height(it) !== undefined)) {
+    const point = [x(sample.at_ms - SAMPLE_MS / 2), height(sample)];
+    if (sample.at_ms - last > 1.8 * SAMPLE_MS) pen.moveTo(point[0] - 2, point[1]);
+    pen.lineTo(...point);
+    last = sample.at_ms;
+  }
+  pen.stroke();
 }
 
 function glow(share) {

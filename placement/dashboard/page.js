@@ -1,6 +1,6 @@
 // Fills the page from the cluster's events. Text from the cluster only ever becomes text nodes.
 
-import { SAMPLE_MS, drawHeat, drawLatency } from "./charts.js";
+import { SAMPLE_MS, drawHeat, drawLatency, drawRates } from "./charts.js";
 import { bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
 
 const DAY_MS = 86_400_000;
@@ -49,9 +49,10 @@ function showHealth({ problems, since_ms, now_ms, stores, regions }) {
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
 }
 
-function showSafety({ regions, regions_complete, replicas, backup_age_ms, verified_age_ms, backup_error }) {
+function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error }) {
   const [lacking, isVerified] = [regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
-  if (lacking) say("risk", `${count(lacking, "region")} without all replicas`, "answer bad");
+  if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable, without a majority`, "answer bad");
+  else if (lacking) say("risk", `${count(lacking, "region")} without all replicas, but available`, "answer warn");
   else if (replicas < 2) say("risk", "Yes, with a single disk", "answer warn");
   else say("risk", `Every key is on ${replicas} stores`, "answer");
   const age = (ms) => (ms == null ? "none" : `${duration(ms)} old`);
@@ -68,17 +69,19 @@ function showSafety({ regions, regions_complete, replicas, backup_age_ms, verifi
   update(byId("backup-advice"), advices.map(([text, command]) => advice(text, "", `tinykv-ctl backup ${command}`)));
 }
 
-function showDisks({ stores }) {
+function showDisks({ stores, can_forecast }) {
   const left = (store) => (store.is_full ? 0 : (store.full_in_ms ?? Infinity));
   const mood = (store) => (left(store) < DAY_MS ? "bad" : left(store) < 7 * DAY_MS ? "warn" : "");
   const first = stores.filter((it) => left(it) < Infinity).sort((one, other) => left(one) - left(other))[0];
-  if (!first) say("fills", samples.length < 12 ? "The forecast needs a minute" : "Not within 30 days", "answer");
+  if (!first) say("fills", can_forecast ? "Not within 30 days" : "The forecast needs 15 minutes", "answer");
   else say("fills", `Store ${first.id} ${first.is_full ? "is full" : `in ${duration(left(first))}, at the recent rate`}`, `answer ${mood(first)}`);
   update(byId("stores"), stores.map((store) => {
     const meter = tag("div", `meter ${mood(store) || "p50"}`);
-    meter.style.setProperty("--used", `${Math.round(100 - (100 * store.free_bytes) / store.capacity_bytes) || 0}%`);
+    // Stores of older versions do not report the size of their disk.
+    const size = store.disk_bytes || store.capacity_bytes;
+    meter.style.setProperty("--used", `${Math.round(100 - (100 * store.free_bytes) / size) || 0}%`);
     const state = tag("span", `state ${{ up: "good", offline: "warn" }[store.state] ?? "bad"}`, store.state);
-    const held = `${bytes(store.free_bytes)} free · ${count(store.regions, "region")} · leads ${number(store.leaders)}`;
+    const held = `${bytes(store.free_bytes)} of ${bytes(size)} free · holds ${bytes(store.used_bytes)} in ${count(store.regions, "region")} · leads ${number(store.leaders)}`;
     const name = [tag("b", "", `Store ${store.id} `), tag("span", "quiet", store.address)];
     return tag("li", "", bar(name, state), meter, tag("p", "quiet", held));
   }));
@@ -106,12 +109,20 @@ function showCharts() {
   const chosen = pinned?.band ?? busy?.bands.reduce((most, band) => (band[kind] > most[kind] ? band : most));
   const at = pinned?.sample ?? last;
   figures("speed", [
-    ["p50", latency(at?.p50_us), "p50"],
-    ["p99", latency(at?.p99_us), "p99"],
+    ["reads p50", latency(at?.reads.p50_us), "p50"],
+    ["reads p99 ┄", latency(at?.reads.p99_us), "p50"],
+    ["writes p50", latency(at?.writes.p50_us), "p99"],
+    ["writes p99 ┄", latency(at?.writes.p99_us), "p99"],
     [pinned ? `calls/s at ${clock(at.at_ms)}` : "calls/s", number(at?.calls_per_s ?? 0)],
     ["▲ leader changes", number(view.samples.reduce((sum, it) => sum + it.leader_changes, 0)), "warn"],
   ]);
   drawLatency(byId("latency"), view);
+  figures("throughput", [
+    ["reads/s", number(at?.reads.per_s ?? 0), "p50"],
+    ["writes/s", number(at?.writes.per_s ?? 0), "p99"],
+    ["errors/s", number(at?.failed_per_s ?? 0), "bad"],
+  ]);
+  drawRates(byId("rates"), view);
   const heat = drawHeat(byId("heat"), view, kind, chosen);
   [cells, shown] = [heat.cells, heat.cells.find((cell) => cell.band === chosen)];
   say("brightest", `${number(heat.brightest)} keys/s`);

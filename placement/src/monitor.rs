@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::Serialize;
-use tinykv_proto::explain::SampleResponse;
+use tinykv_proto::explain::{Bucket, SampleResponse};
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
@@ -22,8 +22,8 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 const KEPT_MS: u64 = 3_600_000;
 
-/// A disk's forecast needs a minute of samples, and looks 30 days ahead.
-const FORECAST_SAMPLES_MIN: usize = 12;
+/// A disk's forecast needs 15 minutes of samples, and looks 30 days ahead.
+const FORECAST_SAMPLES_MIN: usize = 180;
 const FORECAST_MS_MAX: f64 = 30.0 * 86_400_000.0;
 
 /// See the module. Times are milliseconds since 1970.
@@ -42,10 +42,39 @@ pub(crate) struct Sample {
     calls_per_s: f64,
     p50_us: Option<u64>,
     p99_us: Option<u64>,
+    reads: Calls,
+    writes: Calls,
+    failed_per_s: f64,
     leader_changes: usize,
     bands: Vec<bands::Band>,
     #[serde(skip)]
     free_bytes: BTreeMap<StoreId, u64>,
+}
+
+/// The rate and the latencies of one kind of call.
+#[derive(Debug, Serialize)]
+struct Calls {
+    per_s: f64,
+    p50_us: Option<u64>,
+    p99_us: Option<u64>,
+}
+
+impl Calls {
+    /// Sums up the calls that `count` selects from each bucket.
+    fn of(answers: &[(StoreId, SampleResponse)], count: fn(&Bucket) -> u64) -> Calls {
+        let (mut latencies, mut per_s) = (BTreeMap::new(), 0.0);
+        for (_, answer) in answers {
+            for bucket in answer.latencies.iter().filter(|it| count(it) > 0) {
+                *latencies.entry(bucket.us).or_default() += count(bucket);
+                per_s += rate(count(bucket), answer);
+            }
+        }
+        Calls {
+            per_s,
+            p50_us: percentile(&latencies, 50),
+            p99_us: percentile(&latencies, 99),
+        }
+    }
 }
 
 impl Monitor {
@@ -55,13 +84,7 @@ impl Monitor {
         answers: &[(StoreId, SampleResponse)],
         at_ms: u64,
     ) {
-        let (mut latencies, mut calls_per_s) = (BTreeMap::new(), 0.0);
-        for (_, answer) in answers {
-            for bucket in &answer.latencies {
-                *latencies.entry(bucket.us).or_default() += bucket.calls;
-                calls_per_s += rate(bucket.calls, answer);
-            }
-        }
+        let all = Calls::of(answers, |it| it.calls);
         self.leaders.retain(|id, _| view.regions.contains_key(id));
         let led = view
             .regions
@@ -70,13 +93,19 @@ impl Monitor {
         let heard = view
             .stores
             .iter()
-            .filter(|(_, store)| store.heard_at.is_some());
+            .filter(|(id, _)| answers.iter().any(|(store, _)| store == *id));
         self.samples.retain(|it| it.at_ms + KEPT_MS > at_ms);
         self.samples.push_back(Sample {
             at_ms,
-            calls_per_s,
-            p50_us: percentile(&latencies, 50),
-            p99_us: percentile(&latencies, 99),
+            calls_per_s: all.per_s,
+            p50_us: all.p50_us,
+            p99_us: all.p99_us,
+            reads: Calls::of(answers, |it| it.reads),
+            writes: Calls::of(answers, |it| it.calls.saturating_sub(it.reads)),
+            failed_per_s: answers
+                .iter()
+                .map(|(_, it)| rate(it.failed_calls, it))
+                .sum(),
             leader_changes: led
                 .filter(|(id, store)| {
                     self.leaders
@@ -111,6 +140,11 @@ impl Monitor {
 
     pub(crate) fn samples_after(&self, at_ms: u64) -> impl Iterator<Item = &Sample> {
         self.samples.iter().filter(move |it| it.at_ms > at_ms)
+    }
+
+    /// Returns whether the samples cover enough time for forecasts.
+    pub(crate) fn can_forecast(&self) -> bool {
+        self.samples.len() >= FORECAST_SAMPLES_MIN
     }
 
     /// By the least-squares line through its free space, which rises and falls with each compaction.

@@ -60,6 +60,7 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
             "store list",
         ));
     }
+    let first_of_stores = problems.len();
     problems.extend(overview.stores.iter().flat_map(of_store));
     if let count @ 1.. = overview.regions_without_majority {
         let text = format!(
@@ -67,9 +68,17 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
         );
         problems.push(Problem::new("majority", text, "recover --help"));
     }
-    if let count @ 1.. = total.saturating_sub(overview.regions_complete) {
+    let incomplete = total.saturating_sub(overview.regions_complete);
+    if let count @ 1.. = incomplete.saturating_sub(overview.regions_without_majority) {
         let text = format!("{count} of {total} regions lack a leader or some of their replicas");
-        problems.push(Problem::new("replicas", text, "region list --incomplete"));
+        let silent = overview.stores.iter().filter(|it| is_silent(it));
+        let is_explained = count <= silent.map(|it| u64::from(it.regions)).sum();
+        let mut of_stores = problems[first_of_stores..].iter_mut();
+        match of_stores.find(|it| is_explained && it.id.starts_with("silent ")) {
+            // A dead store is one problem, with all that follows from it.
+            Some(cause) => cause.text = format!("{}; {text}", cause.text),
+            None => problems.push(Problem::new("replicas", text, "region list --incomplete")),
+        }
     }
     // A backup by hand reports its failure to its caller.
     if let Some(backups) = &overview.backups
@@ -83,18 +92,26 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
     problems
 }
 
+fn is_silent(status: &StoreStatus) -> bool {
+    !["up", "offline", "tombstone"].contains(&status.state.as_str())
+}
+
 fn of_store(status: &StoreStatus) -> Vec<Problem> {
     let store = status.store.clone().unwrap_or_default();
     let (id, address, mut problems) = (store.id, store.address, Vec::new());
-    if !["up", "offline", "tombstone"].contains(&status.state.as_str()) {
+    if is_silent(status) {
         let silence = status
             .silent_ms
             .map_or("no heartbeat yet".to_owned(), |ms| {
                 format!("silent for {} s", ms / 1000)
             });
         let text = format!("store {id} ({address}) is {}: {silence}", status.state);
-        let arguments = format!("store drain {id}  # only if it cannot be started again");
-        problems.push(Problem::new(format!("silent {id}"), text, &arguments));
+        let arguments = match status.is_needed {
+            true => format!("explain store {id}  # start it again, or add a store to replace it"),
+            false => format!("store drain {id}  # only if it cannot be started again"),
+        };
+        // Its last report is out of date.
+        return vec![Problem::new(format!("silent {id}"), text, &arguments)];
     }
     if status.is_out_of_space {
         let text = format!(
@@ -106,7 +123,7 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
             "simulate add-store",
         ));
     }
-    // A silent store's report is out of date, and a full disk stalls, too.
+    // A full disk stalls, too.
     if let Some(ms @ STALL_REPORTED_MS..) = status.stalled_ms.filter(|_| problems.is_empty()) {
         let text = format!(
             "the disk of store {id} ({address}) has been stalled for {} s: check the disk, and replace the store if it stays so",

@@ -179,6 +179,12 @@ impl State {
         &self.routes
     }
 
+    /// Returns whether a store cannot leave because too few others would remain for the replicas.
+    pub fn is_needed(&self, id: StoreId) -> bool {
+        self.serving().any(|store| store.id == id)
+            && self.serving().count() <= self.replicas_wanted() as usize
+    }
+
     /// Stores that are to stay.
     fn serving(&self) -> impl Iterator<Item = &StoreRecord> {
         let stores = self.stores.values();

@@ -10,9 +10,14 @@ const STORE: StoreId = StoreId(1);
 fn a_thousand_regions_keep_their_sum_and_their_hot_spot() {
     let (mut view, mut monitor) = (ClusterView::default(), Monitor::default());
     let latencies = [(100, 60), (200, 39), (9_000, 1)]
-        .map(|(us, calls)| Bucket { us, calls })
+        .map(|(us, calls)| Bucket {
+            us,
+            calls,
+            reads: if us == 100 { calls } else { 0 },
+        })
         .into();
     let mut answer = SampleResponse {
+        failed_calls: 0,
         over_ms: 1_000,
         latencies,
         regions: Vec::new(),
@@ -39,6 +44,9 @@ fn a_thousand_regions_keep_their_sum_and_their_hot_spot() {
         ..
     } = &monitor.samples[0];
     assert_eq!((*p50_us, *p99_us), (Some(100), Some(200)));
+    let Sample { reads, writes, .. } = &monitor.samples[0];
+    assert_eq!((reads.per_s, reads.p99_us), (60.0, Some(100)));
+    assert_eq!((writes.per_s, writes.p99_us), (40.0, Some(9_000)));
     assert!(bands.len() <= bands::BANDS_MAX && bands.iter().any(|it| it.region == 777));
     assert_eq!(bands.iter().map(|it| it.writes).sum::<f32>(), 1_500.0);
 }

@@ -87,6 +87,8 @@ impl Service {
             "since_ms": since,
             "regions": overview.regions_total,
             "regions_complete": overview.regions_complete,
+            "regions_unavailable": overview.regions_without_majority,
+            "can_forecast": monitor.can_forecast(),
             "replicas": overview.settings.unwrap_or_default().replicas_wanted,
             "backup_age_ms": backups.completed_age_ms,
             "verified_age_ms": backups.verified_age_ms,
@@ -182,6 +184,7 @@ fn store(status: &StoreStatus) -> Value {
     json!({
         "id": store.id, "address": store.address, "state": status.state, "regions": status.regions,
         "leaders": status.leaders, "free_bytes": status.available_bytes, "capacity_bytes": status.capacity_bytes,
+        "disk_bytes": status.disk_bytes, "used_bytes": status.used_bytes,
         "full_in_ms": status.full_in_ms, "is_full": status.is_out_of_space,
     })
 }

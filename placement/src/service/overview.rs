@@ -52,7 +52,7 @@ impl placement::placement_server::Placement for Service {
             leader_member_id,
             stores: list_stores(
                 view,
-                state.settings(),
+                &state,
                 &leadership.readiness(),
                 &self.shared.monitor.lock(),
                 now,
@@ -231,12 +231,12 @@ fn settings(state: &State) -> placement::Settings {
 
 fn list_stores(
     view: &ClusterView,
-    settings: &Settings,
+    persisted: &State,
     readiness: &Readiness,
     monitor: &Monitor,
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
-    let counts = view.counts();
+    let (counts, settings) = (view.counts(), persisted.settings());
     view.stores
         .iter()
         .map(|(id, store)| {
@@ -259,7 +259,11 @@ fn list_stores(
                 capacity_bytes: store.stats.capacity_bytes,
                 available_bytes: store.stats.available_bytes,
                 is_evicted: view.evicted.contains(id),
-                full_in_ms: monitor.full_in_ms(*id),
+                full_in_ms: monitor
+                    .full_in_ms(*id)
+                    .filter(|_| matches!(state, StoreState::Up | StoreState::Offline)),
+                disk_bytes: store.stats.disk_bytes,
+                is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),
                 is_out_of_space: store.stats.is_out_of_space,

@@ -93,13 +93,12 @@ impl State {
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         let held = self.region_on(id).is_some();
+        let is_needed = self.is_needed(id);
         let (serving, wanted) = (self.serving().count(), self.replicas_wanted());
         let Some(store) = self.stores.get_mut(&id) else {
             return Err(Refusal::UnknownStore { store: id });
         };
-        if (store.life, life) == (StoreLife::Serving, StoreLife::Leaving)
-            && serving <= wanted as usize
-        {
+        if life == StoreLife::Leaving && is_needed {
             return Err(Refusal::NeededStore {
                 store: id,
                 others: serving - 1,

@@ -63,7 +63,9 @@ impl ClusterView {
 /// What a store says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Size of its file system in bytes.
+    /// The size of its file system in bytes; 0 if it is unknown.
+    pub disk_bytes: u64,
+    /// The sum of its used and its free bytes.
     pub capacity_bytes: u64,
     /// Free bytes.
     pub available_bytes: u64,

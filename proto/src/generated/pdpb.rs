@@ -711,6 +711,9 @@ pub struct StoreHeartbeatRequest {
     /// Its disk has been stalled for this many milliseconds, so it should lead nothing. Absent if it is not.
     #[prost(uint64, optional, tag = "1012")]
     pub stalled_ms: ::core::option::Option<u64>,
+    /// The size of the file system that holds its data; 0 if it is unknown.
+    #[prost(uint64, tag = "1013")]
+    pub disk_bytes: u64,
 }
 /// A store that another one cannot reach.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -823,6 +826,9 @@ pub struct RegionHeartbeatRequest {
     /// The leader's term; one that is over is refused.
     #[prost(uint64, tag = "14")]
     pub term: u64,
+    /// TinyKV: why the last order to split it in the middle was refused. Sent once.
+    #[prost(enumeration = "SplitRefusal", tag = "1001")]
+    pub split_refusal: i32,
 }
 /// An order to a region's leader; at most one of the orders is set. A header that holds an error
 /// says that the heartbeat of `region_id` was refused.
@@ -1093,6 +1099,38 @@ impl ServiceMode {
             "UNKNOWN_SVC_MODE" => Some(Self::UnknownSvcMode),
             "PD_SVC_MODE" => Some(Self::PdSvcMode),
             "API_SVC_MODE" => Some(Self::ApiSvcMode),
+            _ => None,
+        }
+    }
+}
+/// TinyKV: why a region has no middle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SplitRefusal {
+    NotRefused = 0,
+    /// It holds too little.
+    TooSmall = 1,
+    /// Its keys have one tag or one kept prefix.
+    KeptTogether = 2,
+}
+impl SplitRefusal {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::NotRefused => "NotRefused",
+            Self::TooSmall => "TooSmall",
+            Self::KeptTogether => "KeptTogether",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NotRefused" => Some(Self::NotRefused),
+            "TooSmall" => Some(Self::TooSmall),
+            "KeptTogether" => Some(Self::KeptTogether),
             _ => None,
         }
     }

@@ -65,6 +65,9 @@ pub struct SampleResponse {
     /// Only those with traffic.
     #[prost(message, repeated, tag = "3")]
     pub regions: ::prost::alloc::vec::Vec<RegionTraffic>,
+    /// Calls that were answered with an error, or whose client hung up.
+    #[prost(uint64, tag = "4")]
+    pub failed_calls: u64,
 }
 /// Calls that took up to `us` microseconds, and longer than those of the bucket before.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -74,6 +77,9 @@ pub struct Bucket {
     pub us: u64,
     #[prost(uint64, tag = "2")]
     pub calls: u64,
+    /// Those of the calls that only read.
+    #[prost(uint64, tag = "3")]
+    pub reads: u64,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -731,6 +731,12 @@ pub struct StoreStatus {
     /// Its disk has been stalled for this many milliseconds. Absent if it is not.
     #[prost(uint64, optional, tag = "17")]
     pub stalled_ms: ::core::option::Option<u64>,
+    /// The size of the file system that holds its data; 0 if it is unknown.
+    #[prost(uint64, tag = "18")]
+    pub disk_bytes: u64,
+    /// Too few other stores exist for its replicas, so it cannot be drained.
+    #[prost(bool, tag = "19")]
+    pub is_needed: bool,
 }
 /// A region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -103,6 +103,11 @@ pub trait Env: Send + Sync + Debug {
     /// Bytes that can still be written to the file system that holds `path`.
     fn available_space(&self, path: &Path) -> io::Result<u64>;
 
+    /// Returns the size of the file system that holds `path` in bytes, or `None` if it is unknown.
+    fn total_space(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
     /// Monotonic time, suspension included, since an arbitrary origin.
     fn now(&self) -> Duration;
 

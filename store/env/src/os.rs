@@ -21,6 +21,19 @@ impl OsEnv {
     }
 }
 
+fn file_system(path: &Path) -> io::Result<libc::statvfs> {
+    let name = std::ffi::CString::new(path.as_os_str().as_bytes())
+        .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
+    let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
+    // SAFETY: `name` is NUL-terminated and `stat` is writable memory of the right type.
+    let code = unsafe { libc::statvfs(name.as_ptr(), stat.as_mut_ptr()) };
+    if code != 0 {
+        return Err(failed_call(Call::Stat, path, &io::Error::last_os_error()));
+    }
+    // SAFETY: statvfs returned 0, so it filled the structure.
+    Ok(unsafe { stat.assume_init() })
+}
+
 impl Env for OsEnv {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path).map_err(|e| failed_call(Call::CreateDir, path, &e))
@@ -107,17 +120,13 @@ impl Env for OsEnv {
     }
 
     fn available_space(&self, path: &Path) -> io::Result<u64> {
-        let name = std::ffi::CString::new(path.as_os_str().as_bytes())
-            .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-        let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-        // SAFETY: `name` is NUL-terminated and `stat` is writable memory of the right type.
-        let code = unsafe { libc::statvfs(name.as_ptr(), stat.as_mut_ptr()) };
-        if code != 0 {
-            return Err(failed_call(Call::Stat, path, &io::Error::last_os_error()));
-        }
-        // SAFETY: statvfs returned 0, so it filled the structure.
-        let stat = unsafe { stat.assume_init() };
+        let stat = file_system(path)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn total_space(&self, path: &Path) -> Option<u64> {
+        let stat = file_system(path).ok()?;
+        Some(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
 
     fn now(&self) -> Duration {

@@ -35,7 +35,9 @@ async function drive(page) {
   await shows("#cell", process.env.TINYKV_TEST_REGIONS > 48 ? "busiest of" : markup);
   await shows("#cell", /leaderstore \d+.*clients127.0.0.1/);
   // Enough calls for each region to have its cell.
-  await shows("#speed", /p50\d.*p99\d.*calls\/s\d\d/);
+  await shows("#speed", /writes p50\d.*writes p99 ┄\d.*calls\/s\d\d/);
+  await shows("#throughput", /reads\/s\d.*writes\/s[1-9].*errors\/s\d/);
+  await shows("#fills", "needs 15 minutes");
   assert.equal(await page.locator("img").count(), 0);
   await tell("measure");
   await shoot("healthy");
@@ -50,8 +52,9 @@ async function drive(page) {
   assert(await page.isChecked("[value=reads]"));
 
   await tell("kill a store");
-  await shows("#problems", /is disconnected.*since \d.*tinykv-ctl store drain/);
-  await shows("#risk", "without all replicas");
+  await shows("#problems", /is disconnected.*lack a leader or some.*since \d.*tinykv-ctl explain store/);
+  await shows("#verdict", /^1 problem$/);
+  await shows("#risk", "without all replicas, but available");
   await shows("#safety", "complete regions0 of");
   await shoot("troubled");
   await tell("kill the leader");

@@ -7,46 +7,56 @@ use std::time::Duration;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use tinykv_proto::explain::Bucket;
 
 /// From 4 µs to about a minute.
 const BUCKETS: usize = 96;
 
 #[derive(Debug)]
 pub(super) struct Latencies {
-    buckets: [AtomicU64; BUCKETS],
+    /// The calls that may write, and those that only read.
+    buckets: [[AtomicU64; 2]; BUCKETS],
     sum_us: AtomicU64,
 }
 
 impl Default for Latencies {
     fn default() -> Latencies {
         Latencies {
-            buckets: [const { AtomicU64::new(0) }; BUCKETS],
+            buckets: [const { [const { AtomicU64::new(0) }; 2] }; BUCKETS],
             sum_us: AtomicU64::new(0),
         }
     }
 }
 
 impl Latencies {
-    pub(super) fn count(&self, latency: Duration) {
+    pub(super) fn count(&self, latency: Duration, is_read: bool) {
         let us = latency.as_micros() as u64;
         self.sum_us.fetch_add(us, Ordering::Relaxed);
-        self.buckets[bucket(us)].fetch_add(1, Ordering::Relaxed);
+        self.buckets[bucket(us)][usize::from(is_read)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// For each bucket its end in microseconds, and its calls so far.
-    pub(super) fn buckets(&self) -> Vec<(u64, u64)> {
-        self.buckets
-            .iter()
-            .enumerate()
-            .map(|(at, calls)| (end_us(at), calls.load(Ordering::Relaxed)))
-            .collect()
+    /// Returns all buckets with their calls so far.
+    pub(super) fn buckets(&self) -> Vec<Bucket> {
+        let read = |(at, counts): (usize, &[AtomicU64; 2])| {
+            let [writes, reads] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
+            Bucket {
+                us: end_us(at),
+                calls: writes + reads,
+                reads,
+            }
+        };
+        self.buckets.iter().enumerate().map(read).collect()
     }
 }
 
 impl Collector for Latencies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let joined =
-            |four: &[(u64, u64)]| (four[3].0 as f64 / 1e6, four.iter().map(|it| it.1).sum());
+        let joined = |four: &[Bucket]| {
+            (
+                four[3].us as f64 / 1e6,
+                four.iter().map(|it| it.calls).sum(),
+            )
+        };
         let mut buckets: Vec<(f64, u64)> = self.buckets().chunks(4).map(joined).collect();
         buckets[BUCKETS / 4 - 1].0 = f64::MAX;
         let (sum, count) = (

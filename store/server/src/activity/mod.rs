@@ -42,6 +42,7 @@ pub(crate) struct Activity {
     traces: Option<Traces>,
     /// Since the last sample.
     calls: AtomicU64,
+    failed: AtomicU64,
     callers: Mutex<BTreeMap<(GroupId, String), u64>>,
 }
 
@@ -58,6 +59,7 @@ pub(crate) struct Served<'a> {
     pub(crate) env: &'a dyn Env,
     pub(crate) session: Option<&'a Session>,
     pub(crate) name: &'static str,
+    pub(crate) is_read: bool,
     /// The client's id of the request; 0: it has none.
     pub(crate) id: u64,
     pub(crate) region: GroupId,
@@ -75,6 +77,7 @@ impl Activity {
             slow_lines: Mutex::default(),
             traces: settings.otlp_endpoint.as_ref().map(traces).transpose()?,
             calls: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
             callers: Mutex::default(),
         })
     }
@@ -86,7 +89,10 @@ impl Activity {
     fn record(&self, call: &Served<'_>) {
         let now = call.env.now();
         let took = now.saturating_sub(call.begun);
-        self.latencies.count(took);
+        self.latencies.count(took, call.is_read);
+        if call.failure.is_some() {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+        }
         let number = self.calls.fetch_add(1, Ordering::Relaxed);
         if number < CALLERS_AT_FIRST || number.is_multiple_of(CALLER_ONE_IN) {
             let mut callers = self.callers.lock();

@@ -37,7 +37,7 @@ pub(crate) struct Samples {
 
 struct Counters {
     at: Duration,
-    latencies: Vec<(u64, u64)>,
+    latencies: Vec<Bucket>,
     flows: BTreeMap<GroupId, Flow>,
 }
 
@@ -79,8 +79,9 @@ impl activity_server::Activity for Samples {
             .iter()
             .zip(before.latencies)
             .map(|(now, before)| Bucket {
-                us: now.0,
-                calls: now.1 - before.1,
+                us: now.us,
+                calls: now.calls - before.calls,
+                reads: now.reads - before.reads,
             });
         let traffic = |(group, flow): (&GroupId, &Flow)| {
             let Flow {
@@ -108,6 +109,7 @@ impl activity_server::Activity for Samples {
         Ok(Response::new(SampleResponse {
             over_ms: now.at.saturating_sub(before.at).as_millis() as u64,
             latencies: latencies.filter(|it| it.calls > 0).collect(),
+            failed_calls: self.activity.failed.swap(0, Ordering::Relaxed),
             regions: now.flows.iter().filter_map(traffic).collect(),
         }))
     }

@@ -41,6 +41,9 @@ pub trait Call: Message + Guarded {
     /// Whether it counts in the latencies and the slow log.
     const IS_TIMED: bool = true;
 
+    /// Whether its latency counts as that of a read.
+    const IS_READ: bool = false;
+
     /// Does what it asks for.
     fn carry_out(
         self,
@@ -95,6 +98,7 @@ impl Calls {
                 env: platform.env(),
                 session: self.session.as_ref(),
                 name: C::NAME,
+                is_read: C::IS_READ,
                 id,
                 region,
                 begun: platform.now(),

@@ -14,6 +14,8 @@ use crate::raw::plan;
 use crate::raw::ranges::Range;
 
 impl Call for pb::RawCountRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -139,6 +141,8 @@ impl Call for pb::RawExpireRequest {
 }
 
 impl Call for pb::RawGetExpiryRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,

@@ -22,6 +22,8 @@ use crate::raw::read::Order;
 use crate::versions::{KeyRange, Shown};
 
 impl Call for pb::GetRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(self, calls: &Calls, deadline: Duration) -> Result<pb::GetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let reader = reader(self.context.as_ref(), self.version, true)?;
@@ -39,6 +41,8 @@ impl Call for pb::GetRequest {
 }
 
 impl Call for pb::BatchGetRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -55,6 +59,8 @@ impl Call for pb::BatchGetRequest {
 }
 
 impl Call for pb::ScanRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -242,6 +248,8 @@ impl Call for pb::CleanupRequest {
 }
 
 impl Call for pb::ScanLockRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,

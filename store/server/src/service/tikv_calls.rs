@@ -15,6 +15,8 @@ use crate::raw::ranges::Each;
 use crate::raw::read::{Order, Values};
 
 impl Call for pb::RawGetRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -31,6 +33,8 @@ impl Call for pb::RawGetRequest {
 }
 
 impl Call for pb::RawBatchGetRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -46,6 +50,8 @@ impl Call for pb::RawBatchGetRequest {
 }
 
 impl Call for pb::RawScanRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -76,6 +82,8 @@ impl Call for pb::RawScanRequest {
 }
 
 impl Call for pb::RawBatchScanRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -99,6 +107,8 @@ impl Call for pb::RawBatchScanRequest {
 }
 
 impl Call for pb::RawChecksumRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
@@ -119,6 +129,8 @@ impl Call for pb::RawChecksumRequest {
 }
 
 impl Call for pb::RawGetKeyTtlRequest {
+    const IS_READ: bool = true;
+
     async fn carry_out(
         self,
         calls: &Calls,
