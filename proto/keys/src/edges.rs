@@ -16,6 +16,23 @@ const EDGES: [&[u8]; 5] = [
     &[0xFF; 8],
 ];
 
+/// Names for people, in the order of [`EDGES`].
+const NAMES: [&str; 5] = [
+    "<raw keyspace 0>",
+    "<end of raw keyspace 0>",
+    "<txn keyspace 0>",
+    "<end of txn keyspace 0>",
+    "<internal>",
+];
+
+/// Returns the name of a boundary that exists from bootstrap on.
+pub fn edge_name(boundary: &[u8]) -> Option<&'static str> {
+    let position = bootstrap_edges()
+        .iter()
+        .position(|edge| edge.as_bytes() == boundary)?;
+    Some(NAMES[position])
+}
+
 /// The boundaries, in order.
 pub fn bootstrap_edges() -> [RoutingKey; 5] {
     EDGES.map(RoutingKey::of_encoded)

@@ -34,6 +34,6 @@ pub mod engine;
 mod limits;
 
 pub use bounds::{Asker, Bounds, OwnedBounds};
-pub use edges::{bootstrap_edges, bootstrap_regions, is_bootstrap_edge};
+pub use edges::{bootstrap_edges, bootstrap_regions, edge_name, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
 pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};

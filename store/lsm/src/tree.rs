@@ -314,6 +314,16 @@ impl Lsm {
         extent::contents(&self.inner.state().version, start, end)
     }
 
+    /// Returns about how many entries of `start..end` (an empty `end`: to the last key) are in memory,
+    /// overwritten and deleted ones included. Reads no file.
+    pub fn approximate_entries_in_memory(&self, start: &[u8], end: &[u8]) -> u64 {
+        let state = self.inner.state();
+        state
+            .memtables()
+            .map(|it| it.entries_between(start, end))
+            .sum()
+    }
+
     /// A key about in the middle of `start..end` (an empty `end`: to the last key) by bytes, those
     /// in memory included: above `start`, below `end`, with something on either side. `None` when
     /// it cannot tell, as for a range that is empty or holds little more than a block.

@@ -161,8 +161,8 @@ impl Hot {
         output::list(global.output(), &regions, &header, |region| {
             vec![
                 region.id.to_string(),
-                bound(&region.start_key),
-                bound(&region.end_key),
+                bound(&region.start),
+                bound(&region.end),
                 region.peers_line(),
                 output::size(region.read_bytes_per_s),
                 region.read_keys_per_s.to_string(),
@@ -204,8 +204,8 @@ fn print(output: Output, regions: &[Region]) {
     output::list(output, regions, &header, |region| {
         vec![
             region.id.to_string(),
-            bound(&region.start_key),
-            bound(&region.end_key),
+            bound(&region.start),
+            bound(&region.end),
             region.peers_line(),
             format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
             output::size(region.approximate_size),
@@ -222,11 +222,17 @@ fn show(output: Output, region: &Region) {
     }
 }
 
-fn bound(key: &str) -> String {
+fn bound(key: &[u8]) -> String {
     if key.is_empty() {
-        "-".to_owned()
-    } else {
-        text::shortened(key)
+        return "-".to_owned();
+    }
+    match (
+        tinykv_keys::edge_name(key),
+        tinykv_keys::memcomparable::decode(key),
+    ) {
+        (Some(name), _) => name.to_owned(),
+        (None, Some(user_key)) => format!("<txn> {}", text::shortened(&text::escaped(&user_key))),
+        (None, None) => text::shortened(&text::escaped(key)),
     }
 }
 

@@ -12,7 +12,35 @@ const ENTRY_OVERHEAD_BYTES: u64 = 48;
 /// A memtable up to this size, and so of at most 2048 entries, is walked instead.
 const WALK_BYTES_MAX: u64 = 256 << 10;
 
+/// Entries that are counted one by one.
+const COUNTED_MAX: u64 = 512;
+
 impl Memtable {
+    /// Returns about how many entries lie in `start..end` (an empty `end`: to the last key).
+    pub(crate) fn entries_between(&self, start: &[u8], end: &[u8]) -> u64 {
+        let is_inside = |key: &[u8]| key >= start && (end.is_empty() || key < end);
+        let first = self.list.seek(&key::encode_seek(start, key::SEQUENCE_MAX));
+        let (mut entries, mut bytes) = (0, 0);
+        for entry in std::iter::successors(first, |entry| Entry::next(*entry)) {
+            let user = key::user(entry.key());
+            if !is_inside(user) {
+                break;
+            }
+            entries += 1;
+            bytes += ENTRY_OVERHEAD_BYTES + (user.len() + entry.value_bytes()) as u64;
+            if entries == COUNTED_MAX {
+                let samples = self
+                    .samples
+                    .lock()
+                    .iter()
+                    .filter(|key| is_inside(key))
+                    .count();
+                return entries.max(samples as u64 * SAMPLE_BYTES * entries / bytes);
+            }
+        }
+        entries
+    }
+
     /// Hands out stretches of its keys from `start` on (an empty `end`: to the last key).
     pub(crate) fn stretches(&self, start: &[u8], end: &[u8], mut each: impl FnMut(Stretch)) {
         if self.bytes() > WALK_BYTES_MAX {

@@ -185,7 +185,10 @@ impl Reporter {
         let contents = known.unwrap_or_else(|| measure(self.reporting.platform.lsm(), region));
         let mut heartbeat = heartbeat(status, region, self.reporting.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
-        heartbeat.approximate_keys = contents.entries;
+        let lsm = self.reporting.platform.lsm();
+        let ranges = crate::space::ranges(region).into_iter();
+        let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
+        heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
         Some(heartbeat)
     }
 
