@@ -261,6 +261,11 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
             size_bytes: request.approximate_size,
             keys: request.approximate_keys,
             counted: counted(request),
+            indivisible: match request.split_refusal() {
+                pdpb::SplitRefusal::NotRefused => None,
+                pdpb::SplitRefusal::TooSmall => Some(crate::view::Indivisible::TooSmall),
+                pdpb::SplitRefusal::KeptTogether => Some(crate::view::Indivisible::KeptTogether),
+            },
         },
         region,
     })

@@ -27,7 +27,7 @@ use crate::state::{Settings, State, StoreLife, StoreRecord};
 pub use allowance::Allowance;
 pub use flow::{Amount, Counted, Flow};
 pub use reach::{Reach, Unreached};
-pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm};
+pub use regions::{Indivisible, RegionReport, RegionStats, RegionView, StaleTerm};
 pub use stores::{SplitThresholds, StoreState, StoreStats, StoreView};
 
 /// For so long a region's operators try other stores before one on which an operator did not get on.

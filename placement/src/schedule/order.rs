@@ -71,6 +71,9 @@ pub enum Cause {
     /// Somebody asked for that.
     #[error("it was cancelled by hand")]
     ByHand,
+    /// The region's leader found no middle.
+    #[error(transparent)]
+    Indivisible(crate::view::Indivisible),
     /// No route leads to the region any more.
     #[error("the region is not there any more")]
     RegionGone,

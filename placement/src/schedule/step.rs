@@ -193,6 +193,9 @@ impl Step {
                 if let Some(damaged) = cluster.first_damaged(region) {
                     return cancelled(Cause::PeerDamaged { peer: damaged.id });
                 }
+                if let Some(why) = region.stats.indivisible.filter(|_| keys.is_empty()) {
+                    return cancelled(Cause::Indivisible(why));
+                }
                 Change::Split(keys.clone())
             }
             Step::Merge(merge) => match merge.change(cluster, region) {

@@ -43,6 +43,19 @@ pub struct RegionStats {
     pub keys: u64,
     /// What was read and written lately, unless nothing is said of that.
     pub counted: Option<Counted>,
+    /// Why its leader has just refused to split it in the middle.
+    pub indivisible: Option<Indivisible>,
+}
+
+/// Why a region cannot be split in the middle. `Display` is one sentence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Indivisible {
+    /// No key leaves data on both sides.
+    #[error("the region is too small to have a middle; name a key to split there")]
+    TooSmall,
+    /// Its keys are meant to stay in one region.
+    #[error("all keys of the region have one tag or one kept prefix, which keeps them together")]
+    KeptTogether,
 }
 
 /// One heartbeat of a region's leader.

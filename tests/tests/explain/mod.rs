@@ -1,5 +1,6 @@
 //! Reasons, forecasts, the dashboard, logs and traces, on clusters of real processes.
 
+mod advice;
 mod calls;
 mod dashboard;
 mod reasons;

@@ -8,6 +8,7 @@
 //! | `~ COMMAND` | repeated until it succeeds |
 //! | `= @NAME POINTER COMMAND` | names a value of its JSON |
 //! | `+ N` | starts a store |
+//! | `* pause`, `* resume` | pauses or resumes the stores, so that an operator stays running |
 
 use std::fmt::Write;
 use std::process::Stdio;
@@ -93,6 +94,7 @@ async fn each_command_prints_what_the_transcript_says() {
                 .start(Node::Placement(0))
                 .and(cluster.start(Node::Store(rest.parse().expect(line))))
                 .expect("started"),
+            "*" => signal_stores(&mut cluster, rest == "pause"),
             _ => {}
         }
     }
@@ -101,6 +103,15 @@ async fn each_command_prints_what_the_transcript_says() {
     }
     for ((typed, recorded), number) in typed.lines().zip(recorded.lines()).zip(1..) {
         assert_eq!(typed, recorded, "line {number}");
+    }
+}
+
+fn signal_stores(cluster: &mut tinykv_cluster::Cluster, pauses: bool) {
+    let signal = if pauses { libc::SIGSTOP } else { libc::SIGCONT };
+    for node in cluster.nodes() {
+        if matches!(node, Node::Store(_)) && cluster.process_id(node).is_some() {
+            cluster.signal(node, signal).expect("a process of the test");
+        }
     }
 }
 

@@ -185,6 +185,7 @@ impl Reporter {
         let contents = known.unwrap_or_else(|| measure(self.reporting.platform.lsm(), region));
         let mut heartbeat = heartbeat(status, region, self.reporting.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
+        heartbeat.set_split_refusal(self.reporting.splitter.take_refusal(region.id));
         let lsm = self.reporting.platform.lsm();
         let ranges = crate::space::ranges(region).into_iter();
         let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
@@ -255,6 +256,7 @@ impl Reporter {
             let split = splitter.split(group, Some(epoch), places, SplitReason::Admin);
             if let Err(problem) = split.await {
                 splitter.complain(group, &problem);
+                splitter.refuse_order(group, &problem);
             }
         };
         self.reporting.platform.spawn("split", Box::pin(split));

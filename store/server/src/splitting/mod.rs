@@ -21,6 +21,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_keys::{Asker, RoutingKey};
 use tinykv_lsm::LsmError;
+use tinykv_proto::pdpb::SplitRefusal;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Answer, Doubt, Outcome, Refusal, Region, RegionEpoch, SplitIds};
@@ -147,6 +148,8 @@ pub struct Splitter {
     under_way: Mutex<BTreeSet<GroupId>>,
     /// The last hopeless wish of each region, so that a repeated order is logged once.
     complained: Mutex<BTreeMap<GroupId, String>>,
+    /// Refused orders of placement, until a heartbeat reports them.
+    refused: Mutex<BTreeMap<GroupId, SplitRefusal>>,
 }
 
 /// Held while a split of a region is under way.
@@ -174,6 +177,7 @@ impl Splitter {
             time_max,
             under_way: Mutex::default(),
             complained: Mutex::default(),
+            refused: Mutex::default(),
         }
     }
 
@@ -221,6 +225,25 @@ impl Splitter {
         self.complained.lock().remove(&group);
         self.report(&parts).await;
         Ok(parts)
+    }
+
+    /// Has the region's next heartbeat tell placement that it has no middle, if that is the problem.
+    pub fn refuse_order(&self, group: GroupId, problem: &NotSplit) {
+        let refusal = match problem {
+            NotSplit::NoMiddle => SplitRefusal::TooSmall,
+            NotSplit::OneTag | NotSplit::Kept(_) => SplitRefusal::KeptTogether,
+            _ => return,
+        };
+        self.refused.lock().insert(group, refusal);
+        self.changed_regions.note(group);
+    }
+
+    /// Returns the refusal for a heartbeat. Another heartbeat follows, so that it does not end later orders.
+    pub fn take_refusal(&self, group: GroupId) -> SplitRefusal {
+        let refusal = self.refused.lock().remove(&group);
+        refusal
+            .inspect(|_| self.changed_regions.note(group))
+            .unwrap_or_default()
     }
 
     /// Logs why a region was not split: a hopeless wish once, however often it is repeated.

@@ -1,0 +1,101 @@
+//! The commands that `status` suggests work in the situation in which it suggests them, and what it and
+//! `region list` show is current.
+
+use tinykv_cluster::{Cluster, Node};
+
+use super::{items, number, planned, until};
+
+/// Waits until `status` has these problems and no others, and runs each command that it suggests.
+async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
+    let mut commands = Vec::new();
+    until(&format!("the problems {expected:?}"), async || {
+        let output = cluster.ctl(&["status", "-o", "json"]);
+        let Ok(status) = serde_json::from_slice::<serde_json::Value>(&output.stdout) else {
+            return false;
+        };
+        let texts = |name: &str| -> Vec<String> {
+            let all = status[name].as_array().into_iter().flatten();
+            all.filter_map(|it| Some(it.as_str()?.to_owned())).collect()
+        };
+        let problems = texts("problems");
+        commands = texts("commands");
+        output.status.success() == expected.is_empty()
+            && problems.len() == expected.len()
+            && problems
+                .iter()
+                .zip(expected)
+                .all(|(text, part)| text.contains(part))
+    })
+    .await;
+    for command in &commands {
+        let words = command
+            .split_whitespace()
+            .skip(1)
+            .take_while(|word| *word != "#");
+        cluster.done(&words.collect::<Vec<_>>());
+    }
+    commands
+}
+
+#[tokio::test]
+async fn the_advice_for_dead_stores_can_be_followed() {
+    let mut cluster = planned(1, 4);
+    cluster.start_stores(3);
+    cluster.kill(Node::Store(2)).expect("killed");
+    let commands = follow_advice(&cluster, &["s; 6 of 6 regions lack a leader"]).await;
+    assert!(commands[0].contains("add a store"), "{commands:?}");
+
+    cluster.kill(Node::Store(1)).expect("killed");
+    follow_advice(
+        &cluster,
+        &["is disconnected", "is disconnected", "no majority"],
+    )
+    .await;
+
+    cluster.start(Node::Store(1)).expect("started");
+    cluster.start(Node::Store(3)).expect("started");
+    until("a fourth store", async || {
+        items(&cluster.json("store list")).len() == 4
+    })
+    .await;
+    let commands = follow_advice(&cluster, &["is disconnected"]).await;
+    assert!(commands[0].contains("store drain"), "{commands:?}");
+    follow_advice(&cluster, &[]).await;
+}
+
+#[tokio::test]
+async fn regions_show_their_keys_and_why_they_cannot_be_split() {
+    let mut cluster = planned(1, 1);
+    cluster.start_stores(1);
+    let records: Vec<String> = (0..400)
+        .map(|n| format!("{{tag}}{n}\t{n:0200}\n"))
+        .collect();
+    let file = cluster.log_dir().join("records.tsv");
+    std::fs::write(&file, records.concat()).expect("a file");
+    cluster.done(&["import", &file.to_string_lossy()]);
+    until("the keys in memory", async || {
+        let regions = cluster.json("region list");
+        items(&regions)
+            .iter()
+            .map(|it| number(&it["approximate_keys"]))
+            .sum::<u64>()
+            == 400
+    })
+    .await;
+    let table = cluster.done(&["region", "list", "-o", "table"]);
+    assert!(
+        table.contains("<raw keyspace 0>") && !table.contains("\\x"),
+        "{table}"
+    );
+
+    let id = number(&cluster.json("region find {tag}1")["id"]);
+    cluster.refused(
+        &format!("region split --region {id} --wait"),
+        "have one tag",
+    );
+
+    // These keys lie in two regions.
+    let before = items(&cluster.json("region list")).len();
+    cluster.done(&["region", "split", "a", "b", "t", "--wait"]);
+    assert_eq!(items(&cluster.json("region list")).len(), before + 3);
+}
