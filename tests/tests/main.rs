@@ -13,6 +13,7 @@ mod limits;
 mod offline;
 mod security;
 mod transactions;
+mod typed;
 mod unreachable;
 
 use std::net::TcpListener;
