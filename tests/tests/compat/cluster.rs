@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
+use tinykv_cluster::resp::Connection;
 use tinykv_cluster::{Cluster, Planned, Site, free_ports, http, scenario};
 
 use super::{archive, binary, versions};
@@ -29,6 +30,8 @@ async fn opens(version: &Path) -> Result<(), String> {
     let cluster = Cluster::at(binary(), dir.path(), planned.0, planned.1);
     let mut cluster = scenario::start(cluster.map_err(|error| error.to_string())?).await?;
     let metrics = std::fs::read_to_string(version.join("metrics.txt")).expect("the metrics");
+    // This comes first, because the metrics of Redis commands appear with the first command.
+    has_later_features(&cluster, version);
     has_metrics(&cluster, &metrics).await?;
     compare(&cluster, &expected)?;
 
@@ -36,6 +39,61 @@ async fn opens(version: &Path) -> Result<(), String> {
     cluster.kill_all().map_err(|error| error.to_string())?;
     let cluster = scenario::start(cluster).await?;
     compare(&cluster, &expected)
+}
+
+/// Checks the samples that only later versions have.
+fn has_later_features(cluster: &Cluster, version: &Path) {
+    let sample = |name: &str| Some(version.join(name)).filter(|path| path.exists());
+    if let Some(path) = sample("transactional.tsv.zst") {
+        let expected = archive::read(&path).expect("its content");
+        assert_eq!(
+            cluster.done(&["export", "--txn"]),
+            String::from_utf8_lossy(&expected)
+        );
+    }
+    if let Some(path) = sample("users.json") {
+        let expected: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(path).expect("users")).expect("JSON");
+        assert_eq!(cluster.json("user list"), expected);
+    }
+    if let Some(path) = sample("redis-commands.txt") {
+        let mut connection = Connection::open(&cluster.resp()[0]).expect("a connection");
+        for name in std::fs::read_to_string(path).expect("commands").lines() {
+            let info = format!(
+                "{:?}",
+                connection
+                    .call(&["command", "info", name])
+                    .expect("an answer")
+            );
+            let unknown = format!(
+                "{:?}",
+                connection
+                    .call(&["command", "info", "none"])
+                    .expect("an answer")
+            );
+            assert_ne!(info, unknown, "the Redis command {name} is gone");
+        }
+    }
+}
+
+#[test]
+fn a_backup_of_every_version_restores() {
+    let with_backups = versions()
+        .into_iter()
+        .filter(|it| it.join("backup.tar.zst").exists());
+    let with_backups: Vec<_> = with_backups.collect();
+    assert!(!with_backups.is_empty());
+    for version in with_backups {
+        let mut cluster = Cluster::new(binary(), 1, 1).expect("a plan");
+        cluster.start_stores(1);
+        archive::unpack(&version.join("backup.tar.zst"), cluster.log_dir()).expect("an archive");
+        cluster.done(&[
+            "restore",
+            &cluster.log_dir().join("backup").to_string_lossy(),
+        ]);
+        let expected = archive::read(&version.join("backup.jsonl.zst")).expect("its content");
+        assert_eq!(compare(&cluster, &expected), Ok(()));
+    }
 }
 
 /// One process for each data directory, at a free port: where each was reached before does not
@@ -78,7 +136,14 @@ fn compare(cluster: &Cluster, expected: &[u8]) -> Result<(), String> {
     let mut pairs = expected.iter().zip(&found);
     let is_told = |(expected, found): &(&Record, &Record)| {
         let mut fields = expected.iter();
-        fields.all(|(name, value)| found.get(name) == Some(value))
+        fields.all(|(name, value)| match (name.as_str(), found.get(name)) {
+            // An export adds the time that is left to its own clock, so the seconds may vary.
+            ("expires_at", Some(other)) => {
+                let minute = |it: &serde_json::Value| Some(it.as_str()?.get(..16)?.to_owned());
+                minute(value) == minute(other)
+            }
+            (_, other) => other == Some(value),
+        })
     };
     let other = pairs.find(|pair| !is_told(pair));
     if other.is_none() && found.len() == expected.len() {

@@ -9,6 +9,8 @@
 //!   `standalone.tsv.zst`: its keys and values, escaped as Rust does.
 //! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: name and type of
 //!   every metric.
+//! * Where the version has them: `transactional.tsv.zst` and `users.json` of that cluster,
+//!   `redis-commands.txt`, and `backup.tar.zst` with its raw keys in `backup.jsonl.zst`.
 //!
 //! The module `backup` restores the samples in `tests/compat/backups`, and `lab kill9 upgrade` runs
 //! released programs beside this one.
