@@ -9,6 +9,6 @@ mod child;
 mod hunt;
 mod table;
 
-pub(crate) use child::{Said, run as run_child};
+pub(crate) use child::run as run_child;
 pub(crate) use hunt::{Found, Hunt};
 pub(crate) use table::{Figures, markdown};
