@@ -53,8 +53,8 @@ pub struct Leadership {
     pub(crate) lock_waits: Mutex<LockWaits>,
     /// Whether anybody has drawn a timestamp since the safe point was looked at: there are transactions.
     is_drawn: AtomicBool,
-    /// When the safe point is to be looked at again.
-    next_collection: Mutex<Duration>,
+    /// When the safe point was last looked at.
+    last_collection: Mutex<Option<Duration>>,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Leadership {
             next_stream: AtomicU64::new(1),
             lock_waits: Mutex::default(),
             is_drawn: AtomicBool::new(false),
-            next_collection: Mutex::new(now),
+            last_collection: Mutex::new(None),
         }
     }
 
@@ -90,11 +90,11 @@ impl Leadership {
 
     /// Whether the safe point is to be raised now: once in each `interval`, if there are transactions.
     pub(crate) fn collects(&self, interval: Duration, now: Duration) -> bool {
-        let mut next = self.next_collection.lock();
-        if now < *next {
+        let mut last = self.last_collection.lock();
+        if last.is_some_and(|last| now < last + interval) {
             return false;
         }
-        *next = now + interval;
+        *last = Some(now);
         self.is_drawn.swap(false, Ordering::Relaxed)
     }
 

@@ -88,6 +88,7 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
         "{table}"
     );
 
+    cluster.done(&["region", "split", "{tag}", "{tag~", "--wait"]);
     let id = number(&cluster.json("region find {tag}1")["id"]);
     cluster.refused(
         &format!("region split --region {id} --wait"),
@@ -98,4 +99,17 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
     let before = items(&cluster.json("region list")).len();
     cluster.done(&["region", "split", "a", "b", "t", "--wait"]);
     assert_eq!(items(&cluster.json("region list")).len(), before + 3);
+}
+
+#[tokio::test]
+async fn a_shorter_history_takes_effect_at_once() {
+    let mut cluster = planned(1, 1);
+    cluster.start_stores(1);
+    cluster.done(&["txn", "put", "key", "1"]);
+    cluster.done(&["config", "set", "gc_life_ms", "1000"]);
+    // With the default, the next collection would be five minutes away.
+    until("a safe point of the last seconds", async || {
+        cluster.ctl(&["txn", "scan", "--ago", "20s"]).status.code() == Some(1)
+    })
+    .await;
 }
