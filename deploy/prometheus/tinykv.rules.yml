@@ -30,6 +30,11 @@ groups:
         for: 1m
         annotations:
           summary: "the disk of {{ $labels.instance }} hangs or crawls: other processes lead in its place"
+      - alert: TinykvMaintenanceFails
+        expr: tinykv_maintenance_fails == 1
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} cannot flush or compact: see tinykv-ctl status and its log"
       - alert: TinykvInboxDrops
         expr: rate(tinykv_inbox_dropped_total[1m]) > 10
         for: 2m

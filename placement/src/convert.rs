@@ -180,6 +180,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         is_out_of_space: heartbeat.is_out_of_space,
         stalled_ms: heartbeat.stalled_ms,
         disk_bytes: heartbeat.disk_bytes,
+        maintenance_failure: heartbeat.maintenance_failure.clone(),
         is_stopping: stats.is_stopping,
         damaged_regions: stats.damaged_regions_id.clone(),
         slow_score: stats.slow_score,

@@ -131,6 +131,13 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
         );
         problems.push(Problem::new(format!("stalled {id}"), text, "doctor"));
     }
+    if !status.maintenance_failure.is_empty() {
+        let text = format!(
+            "store {id} ({address}) cannot flush or compact, and will refuse writes if that lasts: {}",
+            status.maintenance_failure
+        );
+        problems.push(Problem::new(format!("maintenance {id}"), text, "doctor"));
+    }
     if !status.unreachable_from.is_empty() {
         let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();
         let text = format!(

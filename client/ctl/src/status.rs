@@ -89,6 +89,9 @@ pub(crate) struct Store {
     pub(crate) labels: Vec<String>,
     /// Whether its disk has no room for writes.
     pub(crate) is_out_of_space: bool,
+    /// Why its flushes or compactions fail.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) maintenance_failure: String,
     /// For how long its disk has been stalled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stalled_ms: Option<u64>,
@@ -371,6 +374,7 @@ fn store(status: &StoreStatus) -> Store {
             .map(|label| format!("{}={}", label.key, label.value))
             .collect(),
         is_out_of_space: status.is_out_of_space,
+        maintenance_failure: status.maintenance_failure.clone(),
         stalled_ms: status.stalled_ms,
         unreachable_from: status.unreachable_from.clone(),
         unreachable_reason: status.unreachable_reason.clone(),

@@ -263,6 +263,7 @@ fn list_stores(
                     .full_in_ms(*id)
                     .filter(|_| matches!(state, StoreState::Up | StoreState::Offline)),
                 disk_bytes: store.stats.disk_bytes,
+                maintenance_failure: store.stats.maintenance_failure.clone(),
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),

@@ -77,6 +77,8 @@ pub struct StoreStats {
     pub is_out_of_space: bool,
     /// For how long its disk has been stalled, in milliseconds: it takes no leaders and no peers.
     pub stalled_ms: Option<u64>,
+    /// Why its flushes or compactions fail; empty if they work.
+    pub maintenance_failure: String,
     /// It is going down in order: it takes no leaders and no peers.
     pub is_stopping: bool,
     /// Regions whose replica there is damaged and must be replaced (D6).

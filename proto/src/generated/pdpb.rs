@@ -714,6 +714,9 @@ pub struct StoreHeartbeatRequest {
     /// The size of the file system that holds its data; 0 if it is unknown.
     #[prost(uint64, tag = "1013")]
     pub disk_bytes: u64,
+    /// Why its flushes or compactions fail; empty if they work.
+    #[prost(string, tag = "1014")]
+    pub maintenance_failure: ::prost::alloc::string::String,
 }
 /// A store that another one cannot reach.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

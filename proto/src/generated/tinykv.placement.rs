@@ -737,6 +737,9 @@ pub struct StoreStatus {
     /// Too few other stores exist for its replicas, so it cannot be drained.
     #[prost(bool, tag = "19")]
     pub is_needed: bool,
+    /// Why its flushes or compactions fail; empty if they work.
+    #[prost(string, tag = "20")]
+    pub maintenance_failure: ::prost::alloc::string::String,
 }
 /// A region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -137,6 +137,11 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.throttle.is_out_of_space()
     }
 
+    /// Returns why the engine's flushes or compactions fail at present. They are retried.
+    pub fn maintenance_failure(&self) -> Option<String> {
+        self.inner.throttle.maintenance_failure()
+    }
+
     /// Whether there has been no room for so long that other processes lead by now what they can lead.
     /// Before that a write that is refused here may succeed a moment later elsewhere.
     pub fn shortage_lasts(&self) -> bool {

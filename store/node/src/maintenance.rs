@@ -158,7 +158,16 @@ fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
             Duty::Anything => parts.engine.plan(),
             Duty::Brief => parts.engine.plan_brief(),
         };
-        match job.map(|job| run(shutdown, parts, duty, job)) {
+        let outcome = job.map(|job| run(shutdown, parts, duty, job));
+        // A full disk is reported in its own way.
+        let error = outcome.as_ref().and_then(|it| it.as_ref().err());
+        let failure = error
+            .filter(|it| !is_disk_full(it))
+            .map(ToString::to_string);
+        parts
+            .throttle
+            .on_maintenance(matches!(duty, Duty::Brief), failure);
+        match outcome {
             None => {
                 let due = lsm.work_due_in().unwrap_or(LOOK_INTERVAL);
                 changes.wait(seen, due.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL));

@@ -162,6 +162,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
                 u64::from(self.node.stalled_for().is_some()),
             ),
             (
+                "maintenance_fails",
+                "Whether the last flush or compaction failed for another reason than a full disk.",
+                u64::from(self.node.maintenance_failure().is_some()),
+            ),
+            (
                 "disk_is_low",
                 "1 if the disk is nearly full",
                 u64::from(self.node.disk_is_low()),

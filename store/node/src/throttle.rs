@@ -24,6 +24,8 @@ pub(crate) struct Throttle {
     is_out_of_space: AtomicBool,
     shortage_lasts: AtomicBool,
     found_no_space: AtomicBool,
+    /// Why the last job of each kind of maintenance thread failed.
+    maintenance_failures: parking_lot::Mutex<[Option<String>; 2]>,
 }
 
 /// What the throttle says to a command.
@@ -49,6 +51,7 @@ impl Throttle {
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
             is_out_of_space: AtomicBool::new(false),
+            maintenance_failures: parking_lot::Mutex::default(),
             shortage_lasts: AtomicBool::new(false),
             found_no_space: AtomicBool::new(false),
         }
@@ -134,6 +137,21 @@ impl Throttle {
     /// Whether there has been no room for writes for a while ([`crate::leader_priority`]).
     pub(crate) fn is_out_of_space(&self) -> bool {
         self.is_out_of_space.load(Ordering::Relaxed)
+    }
+
+    /// Records why a maintenance job failed, or with `None` that such jobs work.
+    pub(crate) fn on_maintenance(&self, is_brief: bool, failure: Option<String>) {
+        self.maintenance_failures.lock()[usize::from(is_brief)] = failure;
+    }
+
+    /// Returns why flushes or compactions fail at present.
+    pub(crate) fn maintenance_failure(&self) -> Option<String> {
+        self.maintenance_failures
+            .lock()
+            .iter()
+            .flatten()
+            .next()
+            .cloned()
     }
 
     pub(crate) fn log_queue_bytes(&self) -> usize {

@@ -113,6 +113,11 @@ pub trait Platform: Send + Sync {
     fn shortage_lasts(&self) -> bool;
     /// Whether there has been no room for writes for a while.
     fn is_out_of_space(&self) -> bool;
+
+    /// Returns why the engine's flushes or compactions fail at present.
+    fn maintenance_failure(&self) -> Option<String> {
+        None
+    }
     /// Returns for how long the disk has been stalled, if it is.
     fn stalled_for(&self) -> Option<Duration>;
 

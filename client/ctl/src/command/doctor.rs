@@ -171,10 +171,20 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
             it.id
         )
     });
+    let failing = overview
+        .stores
+        .iter()
+        .filter(|it| !it.maintenance_failure.is_empty());
+    let failing = failing.map(|it| {
+        format!(
+            "store {} cannot flush or compact ({}): check its disk and the permissions of its directory",
+            it.id, it.maintenance_failure
+        )
+    });
     let (mut findings, lacking) = (
         each(
             "disks",
-            filling.chain(stalled).collect(),
+            filling.chain(stalled).chain(failing).collect(),
             "none fills within a week at the recent rate",
         ),
         overview.regions_without_majority,

@@ -93,6 +93,18 @@ fn a_store_that_needs_help_is_named_with_what_helps() {
 }
 
 #[test]
+fn failing_compactions_are_a_problem_while_the_store_reports_them() {
+    let mut stores: Vec<StoreStatus> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
+    stores[0].maintenance_failure = "permission denied".to_owned();
+    let problems = Overview::of(&answer(stores.clone(), 6, 6)).problems;
+    assert!(matches!(&problems[..], [one] if one.ends_with("permission denied")));
+
+    stores[0].state = "disconnected".to_owned();
+    let problems = Overview::of(&answer(stores, 6, 6)).problems;
+    assert!(matches!(&problems[..], [one] if one.contains("is disconnected")));
+}
+
+#[test]
 fn an_upgrade_to_be_finished_and_a_clock_to_be_set_are_no_faults() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut answer = answer(stores, 6, 6);

@@ -153,6 +153,10 @@ impl Platform for NodePlatform {
         self.node.is_out_of_space()
     }
 
+    fn maintenance_failure(&self) -> Option<String> {
+        self.node.maintenance_failure()
+    }
+
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
         Box::pin(self.placement.put_store(store))
     }

@@ -56,6 +56,7 @@ pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Threshol
             region_split_flow: by_load.bytes_per_s,
             is_out_of_space: platform.is_out_of_space(),
             disk_bytes: platform.env().total_space(&reporting.data_dir).unwrap_or(0),
+            maintenance_failure: platform.maintenance_failure().unwrap_or_default(),
             stalled_ms: platform.stalled_for().map(|time| time.as_millis() as u64),
             tombstones: tombstones::to_proto(&removed),
             presence,
