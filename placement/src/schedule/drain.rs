@@ -62,14 +62,8 @@ pub fn remaining(
 /// Whether it is waited for the store itself.
 fn silence(cluster: Cluster<'_>, store: StoreId) -> Option<String> {
     let state = cluster.state(store);
-    let waits = matches!(state, StoreState::Joined | StoreState::Disconnected);
-    waits.then(|| {
-        format!(
-            "store {store} is {state}: its peers stay until it is heard again, or was silent for \
-             {:?}",
-            cluster.settings.down_after()
-        )
-    })
+    (state == StoreState::Joined)
+        .then(|| format!("store {store} has not been heard yet: its peers stay for a few seconds"))
 }
 
 /// Why nothing is planned for a region with a peer that should go, if nothing is.

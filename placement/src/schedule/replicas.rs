@@ -251,11 +251,18 @@ impl<'a> Checker<'a> {
                 Some(Rule::DownReplica)
             }
             StoreState::Offline => Some(Rule::OfflineReplica),
+            // Its peers would be moved even if it came back.
+            StoreState::Disconnected if self.is_drained(peer.store) => Some(Rule::OfflineReplica),
             _ if self.cluster.is_damaged(region, peer) => Some(Rule::DamagedReplica),
             // Its store is well, but the region's leader has not heard of it for as long.
             _ if self.is_missed(region, peer) => Some(Rule::DownReplica),
             StoreState::Joined | StoreState::Up | StoreState::Disconnected => None,
         }
+    }
+
+    fn is_drained(&self, store: StoreId) -> bool {
+        let store = self.cluster.view.stores.get(&store);
+        store.is_some_and(|store| store.record.life == StoreLife::Leaving)
     }
 
     fn is_missed(&self, region: &RegionView, peer: Peer) -> bool {

@@ -62,16 +62,13 @@ fn a_peer_too_many_that_is_needed_blocks_a_drain() {
 }
 
 #[test]
-fn a_store_that_leaves_and_is_silent_is_waited_for_and_said_so() {
+fn a_store_that_leaves_and_is_silent_is_not_waited_for() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 1, 3]);
     world.join(1, StoreLife::Leaving);
     world.silent_for(1, 60);
-    assert_eq!(world.repairs(), [""; 0]);
-    assert_eq!(
-        look(&world, 1).blocked_by,
-        ["store 1 is disconnected: its peers stay until it is heard again, or was silent for 600s"]
-    );
+    assert_eq!(world.repairs(), ["1: move 1 to 4 (offline-replica)"]);
+    assert_eq!(look(&world, 1).blocked_by, [""; 0]);
     world.silent_for(1, 601);
     assert_eq!(look(&world, 1).blocked_by, [""; 0]);
     assert_eq!(world.repairs(), ["1: move 1 to 4 (down-replica)"]);
