@@ -104,8 +104,15 @@ fn of_two_copies_the_one_that_is_started_first_goes_on() {
 #[test]
 fn a_store_ends_when_a_later_copy_of_its_directory_is_let_in() {
     let mut site = site();
+    // A copy of a running store would lack what the store acknowledges afterwards.
+    site.0
+        .signal(Node::Store(0), libc::SIGSTOP)
+        .expect("paused");
     site.copy(0, 3);
     site.come_back(3);
+    site.0
+        .signal(Node::Store(0), libc::SIGCONT)
+        .expect("resumed");
     site.assert_ends(0);
     site.0.until(&["status"], |_| true);
 }
