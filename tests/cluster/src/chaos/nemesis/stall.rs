@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tinykv_proto::placement::RegionStatus;
 use tokio::time::{Instant, interval};
 
 use super::Scene;
@@ -40,7 +41,17 @@ async fn strike(
     let (fleet, is_member) = (&*scene.fleet, scene.random.chance(4));
     let victim = match is_member {
         true => leading_member(&fleet.cluster, &before),
-        false => fleet.leader_of_a_region(&before, scene.random),
+        // A store that leads only idle regions delays no write, and has no reason to give way soon.
+        false => {
+            let key = probe_key(scene.random.below(PARTS));
+            let starts_before = |it: &&RegionStatus| {
+                it.region
+                    .as_ref()
+                    .is_some_and(|it| it.start_key <= key.as_bytes())
+            };
+            let region = before.regions.iter().rfind(starts_before);
+            region.and_then(|it| store_of(&fleet.cluster, &before, it.leader.as_ref()?.store_id))
+        }
     };
     let Some(victim) = victim else {
         return Ok(());
