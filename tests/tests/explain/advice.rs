@@ -64,6 +64,17 @@ async fn the_advice_for_dead_stores_can_be_followed() {
 }
 
 #[tokio::test]
+async fn the_advice_for_a_dead_member_can_be_followed() {
+    let mut cluster = planned(3, 1);
+    cluster.start_all().expect("started");
+    follow_advice(&cluster, &[]).await;
+    cluster.kill(Node::Placement(2)).expect("killed");
+    follow_advice(&cluster, &["does not answer"]).await;
+    cluster.start(Node::Placement(2)).expect("started");
+    follow_advice(&cluster, &[]).await;
+}
+
+#[tokio::test]
 async fn regions_show_their_keys_and_why_they_cannot_be_split() {
     let mut cluster = planned(1, 1);
     cluster.start_stores(1);
