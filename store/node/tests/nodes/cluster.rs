@@ -39,8 +39,8 @@ use tonic::service::Routes;
 use crate::faulty::FaultyEnv;
 
 const CLUSTER: u64 = 7;
-/// How long a condition may take to come true.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a condition may take to come true. A lack of descriptors lasts for 20 retries, which can take a second each.
+const PATIENCE: Duration = Duration::from_secs(60);
 /// How often a condition is looked at while no node has changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
