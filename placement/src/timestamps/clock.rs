@@ -17,7 +17,7 @@
 //! # After a machine was paused
 //!
 //! The wall clock is then hours ahead, and placement's time needs twenty times as long to catch up. The leader
-//! persists this *lag*, and a cluster that starts anew subtracts it from its wall clock. Otherwise a restart
+//! persists this *lag*, and a restarted cluster subtracts it from its wall clock. Otherwise a restart
 //! would make time jump, and keys would expire early.
 //!
 //! What stays wrong: when placement and all stores start anew on a machine whose clock is ahead, that

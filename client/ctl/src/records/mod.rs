@@ -1,10 +1,9 @@
 //! Files of records: what `import` reads, and what `export` and `scan` write.
 //!
-//! Reading is a line of small steps, each pure but for the input at its beginning: bytes are
-//! decompressed ([`container`]) and become UTF-8 ([`encoding`]), the first of it tells how the records are written ([`layout`]), and lines
-//! ([`lines`]), rows ([`table`], [`cells`], [`escapes`], [`columns`]) or JSON ([`json`],
-//! [`document`]) become keys and values. Nothing is guessed where a guess could change a value: a
-//! file that can be read in two ways is refused, and the message names the option that decides.
+//! The reader decompresses the input ([`container`]), converts it to UTF-8 ([`encoding`]) and detects
+//! the format from its start ([`layout`]). It then parses lines ([`lines`]), rows ([`table`], [`cells`],
+//! [`escapes`], [`columns`]) or JSON ([`json`], [`document`]) into keys and values. It makes no guess
+//! that could change a value: it refuses an ambiguous file and names the option that decides.
 //!
 //! The output of [`writer`] ([`tsv`], [`csv`], [`json`]) is unambiguous, and reading it restores every byte.
 //!

@@ -134,16 +134,16 @@ impl Reader {
             choices,
             head,
         } = self;
-        let mut told = match &layout {
+        let mut description = match &layout {
             Layout::JsonLines => "JSON lines".to_owned(),
             Layout::JsonDocument => "JSON".to_owned(),
             Layout::Table(table) => table.describe(),
         };
         if encoding != UTF_8 {
-            told += &format!(", {}", encoding.name());
+            description += &format!(", {}", encoding.name());
         }
         if let Some(compression) = compression {
-            told += &format!(", {}", compression.name());
+            description += &format!(", {}", compression.name());
         }
         let mut warnings = Vec::new();
         match layout {
@@ -177,12 +177,12 @@ impl Reader {
                     ));
                 }
                 if rows.has_escapes() {
-                    told += ", \\t \\n \\r \\\\ taken as escapes";
+                    description += ", \\t \\n \\r \\\\ taken as escapes";
                 }
             }
         }
         Outcome {
-            layout: told,
+            layout: description,
             warnings,
         }
     }

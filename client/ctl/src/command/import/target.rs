@@ -67,7 +67,7 @@ async fn put(client: &RawClient, records: &[Record]) -> Result<(), BatchError> {
     }
     let now = Moment::now();
     let value = |record: &Record| {
-        // What expires while it is on its way lives for the shortest time there is.
+        // A record that has expired since it was read gets the minimum time to live.
         let left = |at: Moment| at.since(now).unwrap_or(Duration::from_millis(1));
         let ttl = record.expires_at.map(left);
         (record.key.clone(), record.value.clone(), ttl)
