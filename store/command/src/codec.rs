@@ -21,6 +21,7 @@
 //!          24 destroy            bytes bytes
 //!          25 locking            (see `locking`)
 //!          26 ingest             count:u32 bytes*
+//!          27 ingest new         count:u32 bytes*
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -30,8 +31,8 @@
 //!
 //! A condition is 0 (always), 1 (if absent) or 2 (if present).
 //!
-//! Integers are little-endian. Decoding slices the input and copies nothing; it never panics and
-//! never allocates more than the input is long.
+//! Integers are little-endian. Decoding slices the input and copies nothing. It never panics and
+//! never allocates more than the length of the input.
 
 mod locking;
 mod percolator;
@@ -67,31 +68,31 @@ const LOCKING: u8 = 25;
 const INGEST: u8 = 26;
 const INGEST_NEW: u8 = 27;
 
-/// Why bytes are no command.
+/// An error decoding a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Written by a newer build.
+    /// The format version is unknown, so a newer build wrote the command.
     #[error("command format {0} is unknown to this build")]
     Version(u8),
-    /// Written by a newer build, or damaged.
+    /// The operation is unknown: a newer build wrote the command, or it is corrupt.
     #[error("operation {0} is unknown to this build")]
     Operation(u8),
     /// A tag that must be 0 or 1 is neither.
     #[error("tag {0} where 0 or 1 is expected")]
     Tag(u8),
-    /// No condition has this number.
+    /// The condition number is unknown.
     #[error("condition {0} is unknown to this build")]
     Condition(u8),
-    /// The bytes end in the middle of the command.
+    /// The input ends in the middle of the command.
     #[error("the command is cut short")]
     CutShort,
-    /// Bytes follow the command.
+    /// The input has trailing bytes after the command.
     #[error("{0} bytes follow the command")]
     Trailing(usize),
 }
 
 impl Command {
-    /// Appends the encoding, [`Command::encoded_len`] bytes.
+    /// Appends the encoded command, [`Command::encoded_len`] bytes, to `out`.
     pub fn encode_into(&self, out: &mut BytesMut) {
         let before = out.len();
         out.put_u8(VERSION);
@@ -184,7 +185,7 @@ impl Command {
         );
     }
 
-    /// The length of the encoding in bytes.
+    /// Returns the length of the encoded command in bytes.
     pub fn encoded_len(&self) -> usize {
         const HEADER: usize = 1 + 8 + 1;
         HEADER
@@ -236,7 +237,8 @@ impl Command {
             }
     }
 
-    /// Decodes what [`Command::encode_into`] made; the parts share the input's allocation.
+    /// Decodes the output of [`Command::encode_into`]. Keys and values share the input's
+    /// allocation.
     pub fn decode(input: &Bytes) -> Result<Command, CommandError> {
         let mut input = Input(input.clone());
         let version = input.u8()?;
@@ -375,7 +377,7 @@ fn put_expiry(out: &mut BytesMut, expiry: NewExpiry) {
     }
 }
 
-/// What is left to decode.
+/// The remaining input to decode.
 struct Input(Bytes);
 
 impl Input {
@@ -466,7 +468,8 @@ impl Input {
         Ok(Swap::Put { stored, ttl_ms })
     }
 
-    /// A counted list. Grows with what is really there, so that a wild count costs nothing.
+    /// Decodes a count-prefixed list. The vector grows as items are decoded, so a corrupt count
+    /// cannot cause a large allocation.
     fn list<T>(
         &mut self,
         item: fn(&mut Input) -> Result<T, CommandError>,

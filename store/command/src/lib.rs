@@ -1,14 +1,14 @@
-//! Commands: what a store writes into a region's log, and what it answers when they are applied.
+//! The commands that a store writes to a region's Raft log, and the replies to them.
 //!
 //! A command is encoded once, by the service that received the request, and shared as [`Bytes`]
-//! from the log entry to the memtable: keys stand in it as *engine keys* and values in their
-//! *stored form*, so that applying a plain put copies nothing. Everything that depends on what is
-//! stored (compare-and-swap) or on time (expiry) is decided when the command is applied, from the
-//! state all replicas share, never when it is proposed.
+//! from the log entry to the memtable. It holds keys as *engine keys* and values in their *stored
+//! form*, so applying a plain put copies nothing. Everything that depends on stored data
+//! (compare-and-swap) or on time (expiry) is decided at apply time, from the state that all
+//! replicas share, never at proposal time.
 //!
-//! The encoding carries a format version. A number of an operation is never used again for
-//! something else; a new operation may be proposed only once the cluster version allows it,
-//! because a store that does not know it has to stop.
+//! The encoding includes a format version. Operation numbers are never reused. A new operation may
+//! be proposed only once the cluster version allows it, because a store must stop when it
+//! encounters an unknown operation.
 
 pub mod limits;
 pub mod value;
@@ -31,61 +31,63 @@ use transaction::{Transacted, Transaction};
 /// One command of a region's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// Placement's time as the proposer knew it. The region's replicated time moves up to it when
-    /// the command is applied, and never back. Zero if the proposer does not know the time.
+    /// Placement time as known to the proposer, or zero if unknown. Applying the command advances
+    /// the region's replicated time to this value; that time never decreases.
     pub now: PlacementTime,
-    /// What to do.
+    /// The operation to execute.
     pub operation: Operation,
 }
 
-/// What a command does. All keys are of one region, and engine keys unless it says otherwise.
+/// The operation of a command. All keys belong to one region and are engine keys unless stated
+/// otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Only moves the region's time. Proposed by a reader that met a value which has expired by
-    /// its own knowledge but not yet by the region's.
+    /// Only advances the region's time. A reader proposes this when it finds a value that has
+    /// expired by its own time but not yet by the region's.
     AdvanceTime,
     /// Stores one value.
     Put(Write),
-    /// Removes one key; a missing one is fine.
+    /// Removes one key, if it exists.
     Delete {
         /// The key.
         key: Bytes,
     },
-    /// Stores several values at once. Of two writes to one key the later in the list wins.
+    /// Stores several values atomically. If a key appears twice, the later write wins.
     BatchPut(Vec<Write>),
-    /// Removes several keys at once.
+    /// Removes several keys atomically.
     BatchDelete {
-        /// The keys; missing ones are fine.
+        /// The keys to remove. Missing keys are ignored.
         keys: Vec<Bytes>,
     },
     /// Removes every key from `start` up to but not including `end`.
     DeleteRange {
-        /// First key to go.
+        /// Start of the range, inclusive.
         start: Bytes,
-        /// First key to stay; above `start`.
+        /// End of the range, exclusive. Must be greater than `start`.
         end: Bytes,
     },
-    /// Replaces the value of a key if it is what the caller believes it to be.
+    /// Replaces a key's value if it equals the expected value.
     CompareAndSwap {
         /// The key.
         key: Bytes,
-        /// The payload the caller believes to be there; `None`: no value at all.
+        /// The expected payload, or `None` if the key is expected to have no value.
         expected: Option<Bytes>,
-        /// What to do if that is so.
+        /// The change to make if the comparison succeeds.
         swap: Swap,
     },
-    /// Adds to the decimal number stored under a key; a missing one counts as 0. Its expiry stays.
+    /// Adds to the decimal integer stored under a key and keeps its expiry. A missing value counts
+    /// as 0.
     Increment {
         /// The key.
         key: Bytes,
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
-    /// Adds bytes to the end of a value; a missing one counts as empty. Its expiry stays.
+    /// Appends bytes to a value and keeps its expiry. A missing value counts as empty.
     Append {
         /// The key.
         key: Bytes,
-        /// What to add.
+        /// The bytes to append.
         suffix: Bytes,
     },
     /// Stores a value if the condition holds.
@@ -94,67 +96,68 @@ pub enum Operation {
         key: Bytes,
         /// The stored form without expiry, as in [`Write`].
         stored: Bytes,
-        /// When to store it.
+        /// The condition for storing the value.
         condition: Condition,
-        /// When it will expire.
+        /// The expiry of the new value.
         expiry: NewExpiry,
     },
-    /// Removes keys and tells how many of them existed; a key named twice counts once.
+    /// Removes keys and returns the number that existed. Duplicate keys count once.
     Remove {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// Sets or takes away the expiry of a key that exists.
+    /// Sets or removes the expiry of an existing key.
     Expire {
         /// The key.
         key: Bytes,
-        /// As in [`Write`].
+        /// Time to live in milliseconds, as in [`Write`].
         ttl_ms: u64,
     },
-    /// Takes several steps as one. May be proposed from cluster version
-    /// [`Operation::TRANSACTION_FROM`] on.
+    /// Executes several steps atomically. Requires cluster version [`Operation::TRANSACTION_FROM`].
     Transaction(Transaction),
-    /// Takes part in a transaction over all regions. Its keys are those of the users. May be proposed from
-    /// cluster version [`Operation::PERCOLATOR_FROM`] on.
+    /// Executes one command of a cross-region Percolator transaction. Its keys are user keys.
+    /// Requires cluster version [`Operation::PERCOLATOR_FROM`].
     Percolator(Percolator),
-    /// Takes part in a transaction on raw keys of several regions. May be proposed from cluster version
-    /// [`Operation::PERCOLATOR_FROM`] on.
+    /// Executes one command of a cross-region transaction on raw keys. Requires cluster version
+    /// [`Operation::PERCOLATOR_FROM`].
     Locking(Locking),
-    /// Raises the region's safe point: what no reader at or after it needs may go.
+    /// Raises the region's safe point. Data that no reader at or after the safe point needs may
+    /// then be removed.
     RaiseSafePoint(Timestamp),
-    /// Removes all transactional keys of a range, with their history and their locks. The bounds are those of the
-    /// user; empty ones are none. What lies behind the region stays.
+    /// Removes all transactional keys in a range, with their history and their locks. The bounds
+    /// are user keys; an empty bound means unbounded. Keys beyond the region's end are not
+    /// affected.
     Destroy {
-        /// First key to go.
+        /// Start of the range, inclusive.
         start: Bytes,
-        /// First key to stay.
+        /// End of the range, exclusive.
         end: Bytes,
     },
-    /// Removes long values that nobody needs by the region's safe point, with the records that say so, which
-    /// stand at these keys.
+    /// Removes long values that are obsolete at the region's safe point, together with the records
+    /// that mark them as obsolete. The keys are those of the records.
     DropBodies(Vec<Bytes>),
-    /// Takes in finished tables of the engine, all or none; answered by [`Reply::Stored`]. None, if raw keys may be
-    /// locked, or a transactional key has a lock or a version. May be proposed from cluster version
-    /// [`Operation::INGEST_FROM`] on.
+    /// Ingests prebuilt engine tables atomically and replies with [`Reply::Stored`]. Ingests
+    /// nothing if raw keys may be locked, or if a transactional key has a lock or a version.
+    /// Requires cluster version [`Operation::INGEST_FROM`].
     Ingest(Vec<Bytes>),
-    /// The same, but none either if a raw key has a value. May be proposed from cluster version
-    /// [`Operation::INGEST_NEW_FROM`] on.
+    /// Like `Ingest`, but also ingests nothing if one of the raw keys has a value. Requires cluster
+    /// version [`Operation::INGEST_NEW_FROM`].
     IngestNew(Vec<Bytes>),
 }
 
 impl Operation {
-    /// The first cluster version whose stores all know [`Operation::Transaction`].
+    /// The first cluster version in which all stores support [`Operation::Transaction`].
     pub const TRANSACTION_FROM: u32 = 3;
-    /// The first cluster version whose stores all know [`Operation::Percolator`].
+    /// The first cluster version in which all stores support [`Operation::Percolator`].
     pub const PERCOLATOR_FROM: u32 = 4;
 
-    /// The first cluster version whose stores all know [`Operation::Ingest`].
+    /// The first cluster version in which all stores support [`Operation::Ingest`].
     pub const INGEST_FROM: u32 = 5;
 
-    /// The first cluster version whose stores all know [`Operation::IngestNew`].
+    /// The first cluster version in which all stores support [`Operation::IngestNew`].
     pub const INGEST_NEW_FROM: u32 = 6;
 
-    /// As a command without a time, for another store.
+    /// Encodes the operation as a command without a time, for sending to another store.
     pub fn encode(self) -> Bytes {
         let command = Command {
             now: PlacementTime(0),
@@ -165,7 +168,7 @@ impl Operation {
         encoded.freeze()
     }
 
-    /// The raw keys that it names, to read or write them.
+    /// Returns the raw keys that the operation explicitly reads or writes.
     pub fn raw_keys(&self) -> Vec<&Bytes> {
         match self {
             Operation::Put(Write { key, .. })
@@ -190,7 +193,7 @@ impl Operation {
         }
     }
 
-    /// Whether there is nothing to do: an empty batch or range.
+    /// Returns whether the operation is a no-op: an empty batch or an empty range.
     pub fn is_nothing(&self) -> bool {
         match self {
             Operation::BatchPut(writes) => writes.is_empty(),
@@ -207,109 +210,112 @@ pub struct Write {
     /// The engine key.
     pub key: Bytes,
     /// The stored form without expiry (see [`crate::value::StoredValue`]): a flags byte, then the
-    /// payload. This is what reaches the memtable when `ttl_ms` is 0.
+    /// payload. These bytes reach the memtable unchanged when `ttl_ms` is 0.
     pub stored: Bytes,
-    /// Life in milliseconds, counted in the region's time from the moment of applying; 0: for ever.
+    /// Time to live in milliseconds, measured in the region's time from when the command is
+    /// applied. Zero means no expiry.
     pub ttl_ms: u64,
 }
 
-/// The second half of a compare-and-swap.
+/// The change that a successful compare-and-swap makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Swap {
-    /// Store this value.
+    /// Stores a new value.
     Put {
         /// The stored form without expiry, as in [`Write`].
         stored: Bytes,
-        /// As in [`Write`].
+        /// Time to live in milliseconds, as in [`Write`].
         ttl_ms: u64,
     },
-    /// Remove the key.
+    /// Removes the key.
     Delete,
 }
 
-/// When a conditional put takes effect.
+/// The condition under which a conditional put takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Whatever there is.
+    /// Unconditionally.
     Always,
     /// Only if the key has no value.
     IfAbsent,
-    /// Only if it has one.
+    /// Only if the key has a value.
     IfPresent,
 }
 
 /// The expiry of a value that replaces another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewExpiry {
-    /// Its own.
+    /// The value gets its own time to live.
     After {
-        /// As in [`Write`].
+        /// Time to live in milliseconds, as in [`Write`].
         ttl_ms: u64,
     },
-    /// That of the value it replaces; none if there is no such value.
+    /// The value inherits the expiry of the value it replaces, or has none if the key was absent.
     Kept,
 }
 
-/// Why what is stored forbids an update. Nothing was changed.
+/// The reason an update cannot be applied to the stored value. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
-    /// Exactly: an optional minus, then digits without leading zeros, in the range of 64 bits.
-    #[error("the value is no decimal number of 64 bits with a sign")]
+    /// The value is not a signed 64-bit integer in canonical form: an optional minus sign, then
+    /// digits without leading zeros.
+    #[error("the value is not a signed 64-bit integer")]
     NotAnInteger,
-    /// The sum would leave that range.
-    #[error("the sum would not fit into 64 bits with a sign")]
+    /// The sum would overflow a signed 64-bit integer.
+    #[error("the sum would overflow a signed 64-bit integer")]
     Overflow,
-    /// The longer value would be longer than a value may be.
+    /// The resulting value would exceed the maximum value size.
     #[error("the value would have {0} bytes, {max} are allowed", max = tinykv_keys::VALUE_BYTES_MAX)]
     TooLong(usize),
 }
 
-/// What the proposer of a command learns when it is applied.
+/// The result of applying a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Done; there is nothing more to say.
+    /// The command succeeded and has no result.
     Done,
     /// The outcome of a compare-and-swap.
     Swapped {
-        /// Whether the value was what the caller believed, and was replaced.
+        /// Whether the value matched the expected one and was replaced.
         succeeded: bool,
-        /// The payload before the operation; `None`: there was none.
+        /// The payload before the operation, or `None` if the key had no value.
         previous: Option<Bytes>,
     },
     /// The number after an increment.
     Sum(i64),
     /// The length of the value in bytes after an append.
     Length(u64),
-    /// What is stored forbids the increment or append.
+    /// The increment or append cannot be applied to the stored value.
     Conflict(Conflict),
     /// The outcome of a conditional put or an ingest: whether the condition held and the data was stored.
     Stored(bool),
-    /// How many of the keys to be removed existed.
+    /// The number of keys that existed and were removed.
     Removed(u64),
-    /// The outcome of a new expiry.
+    /// The outcome of changing a key's expiry.
     Expiry(Expiry),
     /// The outcome of a transaction.
     Transacted(Transacted),
-    /// The outcome of a command of a transaction over all regions, or why it changed nothing.
+    /// The outcome of a Percolator command, or the reasons it was rejected without effect.
     Percolated(Result<Answer, Vec<Refusal>>),
-    /// The outcome of a command about locks on raw keys.
+    /// The outcome of a locking command on raw keys.
     Locking(locking::Answer),
     /// A key is locked; nothing was changed. The operation can be proposed again when the lock is gone.
     Blocked(Box<(Blocker, Operation)>),
-    /// The keys of a range are gone as far as the region goes, and it goes on here; empty: nowhere.
+    /// The part of the range inside the region was destroyed. Holds the key at which the range
+    /// continues, or is empty if the range is complete.
     Destroyed(Bytes),
-    /// What is stored under a key that has to be read cannot be read; nothing was changed.
+    /// A stored value that the command needs cannot be decoded. Nothing was changed.
     Unreadable(ValueError),
 }
 
-/// What became of a new expiry.
+/// The outcome of changing a key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// The key has no value.
     NotFound,
-    /// It is as asked.
+    /// The expiry was set or removed as requested.
     Changed {
-        /// Whether the value would have expired before.
+        /// Whether the value previously had an expiry.
         had_expiry: bool,
     },
 }

@@ -1,14 +1,16 @@
-//! How large commands, and what is read for them, may be.
+//! Size limits for commands and their replies.
 
-/// Longest encoded command in bytes: one largest put, or a batch of up to this size.
+/// Maximum size of an encoded command in bytes: one put of the largest value, or a batch of up to
+/// this size.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
 
-/// Most steps of one transaction: the values of their keys are read when it is applied.
+/// Maximum number of steps in one transaction. The limit exists because applying a transaction
+/// reads the values of all its keys.
 pub const TRANSACTION_STEPS_MAX: usize = 1024;
 
-/// Longest time to live in milliseconds; added to any time it is still a time.
+/// Maximum time to live in milliseconds, small enough that adding it to a time cannot overflow.
 pub const TTL_MS_MAX: u64 = 1 << 62;
 
-/// Most bytes of keys and values one answer carries. A scan whose caller can continue is cut well
-/// before; any other answer that would be longer is refused.
+/// Maximum bytes of keys and values in one response. A scan that the caller can resume is cut off
+/// well below this limit; any other response that would exceed it is rejected.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;

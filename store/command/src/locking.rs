@@ -1,37 +1,40 @@
-//! Locks on raw keys: the commands and records by which one [transaction](crate::transaction) spans regions.
+//! Locks on raw keys: the commands and records that let a [transaction](crate::transaction) span
+//! regions.
 //!
 //! Raw keys have no versions, so this is two-phase locking with a two-phase commit. A coordinator:
 //!
-//! 1. locks all keys in ascending order, so that no two transactions wait for each other, and reads them. The
-//!    lowest key is the *primary*, and gets the transaction's [`Record`];
-//! 2. takes the steps, and *prepares* each lock with what is to be written;
+//! 1. locks all keys in ascending order, which prevents deadlocks, and reads them. The lowest key
+//!    is the *primary* and holds the transaction's [`Record`];
+//! 2. executes the steps, and *prepares* each lock with the pending write;
 //! 3. commits the record, which decides the transaction;
 //! 4. finishes the locks, and removes the record.
 //!
 //! A transaction without a record is over: it was rolled back, or all its locks are finished.
 //!
-//! Every command may arrive again, however late. Locks and records therefore have a [`Serial`] that their key
-//! never had before, and later commands name it: a lock that a late copy has taken cannot be prepared, and its
-//! record cannot be committed.
+//! Any command may be delivered again, arbitrarily late. Each lock and record therefore has a
+//! [`Serial`] that is new for its key, and later commands refer to that serial. As a result, a lock
+//! acquired by a late duplicate cannot be prepared, and its record cannot be committed.
 //!
-//! Reads and writes wait for a locked key. The removal of a range cannot search for locks while it is applied, so
-//! it removes them with the values. It then counts as later than a transaction that has prepared the lock, and
-//! makes any other one fail at step 2.
+//! Reads and writes wait for a locked key. A range deletion cannot search for locks at apply time,
+//! so it removes them with the values. It is then ordered after any transaction that has prepared
+//! its lock, and makes any other transaction fail at step 2.
 //!
-//! Keys here are those of the users, ascending. A region serves the first ones, as far as it has them.
+//! Keys in this module are user keys in ascending order. A region processes the leading keys that
+//! are within its range.
 
 use bytes::Bytes;
 
 use crate::value::{PlacementTime, StoredValue};
 
-/// Numbers the commands that took locks in a region. For each key it only rises, also over splits and merges.
+/// Sequence number of the commands that acquired locks in a region. For a given key it only
+/// increases, even across splits and merges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Serial(pub u64);
 
-/// The name of a transaction.
+/// The identity of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
-    /// The key that has its record.
+    /// The key that holds the transaction's record.
     pub primary: Bytes,
     /// The serial of that record.
     pub serial: Serial,
@@ -46,12 +49,12 @@ pub struct Claim {
     pub needs_payload: bool,
 }
 
-/// What the commit does to a locked key.
+/// The change that a commit makes to a locked key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// Nothing.
+    /// Leaves the key unchanged.
     Keep,
-    /// Stores this stored form.
+    /// Writes this value, given in its stored form.
     Put(Bytes),
     /// Removes the key.
     Delete,
@@ -62,16 +65,16 @@ pub enum Intent {
 pub struct Preparation {
     /// The key.
     pub key: Bytes,
-    /// The lock under which the key was read.
+    /// The serial of the lock under which the key was read.
     pub serial: Serial,
-    /// What the commit does.
+    /// The change to make on commit.
     pub intent: Intent,
 }
 
-/// What a command does to a record.
+/// An action on a transaction's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Nothing: it only asks for the status.
+    /// Only queries the status.
     Ask,
     /// Commits an open transaction.
     Commit,
@@ -81,23 +84,23 @@ pub enum Decision {
     Forget,
 }
 
-/// What the record says of a transaction.
+/// The status of a transaction according to its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It is not decided.
+    /// The transaction is undecided.
     Open,
-    /// Its intents take effect.
+    /// The transaction is committed, and its intents take effect.
     Committed,
-    /// There is no record. Locks that are left change nothing.
+    /// There is no record. Any remaining locks are released without effect.
     Over,
 }
 
-/// One command; see the module.
+/// A command of the locking protocol; see the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Locking {
     /// Writes the record and locks the first keys.
     Begin {
-        /// Drawn by the coordinator, so that a repetition finds its record.
+        /// A number chosen by the coordinator, so that a retry finds the existing record.
         nonce: u64,
         /// All keys of the transaction.
         claims: Vec<Claim>,
@@ -109,9 +112,9 @@ pub enum Locking {
         /// The keys that are not locked yet.
         claims: Vec<Claim>,
     },
-    /// Checks that locks are still there, and gives them their intents.
+    /// Checks that the locks are still held, and stores their intents.
     Prepare(Vec<Preparation>),
-    /// Changes or reads the record.
+    /// Updates or reads the transaction's record.
     Decide(Owner, Decision),
     /// Removes the locks of a decided transaction.
     Finish {
@@ -119,43 +122,43 @@ pub enum Locking {
         owner: Owner,
         /// Whether the intents take effect.
         is_committed: bool,
-        /// The keys that it may have locked.
+        /// The keys that the transaction may have locked.
         keys: Vec<Bytes>,
     },
-    /// Notes that the region has no lock or record with this serial or a lower one.
+    /// Records that the region has no lock or record with this serial or a lower one.
     Clear(Serial),
 }
 
 /// The answer to a [`Locking`] command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The first keys are locked.
+    /// The leading keys are locked.
     Locked {
         /// The transaction.
         owner: Owner,
         /// The region's time.
         time: PlacementTime,
-        /// The lock and the value of each key.
+        /// The lock serial and the value of each key.
         found: Vec<(Serial, Option<StoredValue>)>,
     },
-    /// So many keys are prepared or finished.
+    /// The number of keys that were prepared or finished.
     Served(usize),
     /// The status after a decision.
     Status(Status),
-    /// A lock to be prepared is gone.
+    /// A lock that was to be prepared has been lost.
     LockLost,
-    /// The values take too many bytes; nothing was locked.
+    /// The values exceed the size limit. Nothing was locked.
     TooLong,
 }
 
 /// The lock of a raw key, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// Tells it from earlier and later locks of the key.
+    /// Distinguishes this lock from earlier and later locks on the key.
     pub serial: Serial,
-    /// The transaction.
+    /// The transaction that holds the lock.
     pub owner: Owner,
-    /// [`Intent::Keep`] until it is prepared.
+    /// The pending write; [`Intent::Keep`] until the lock is prepared.
     pub intent: Intent,
 }
 
@@ -168,21 +171,21 @@ pub struct Record {
     pub nonce: u64,
     /// Whether the transaction is committed; otherwise it is open.
     pub is_committed: bool,
-    /// All its keys, for a store that has to finish it.
+    /// All keys of the transaction, so that another store can finish it.
     pub keys: Vec<Bytes>,
 }
 
 /// A lock or record that a request has to wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// Where it stands in the engine.
+    /// The engine key of the lock or record.
     pub engine_key: Bytes,
-    /// Its serial.
+    /// The serial of the lock or record.
     pub serial: Serial,
 }
 
 impl Locking {
-    /// Its keys; the first one names the region.
+    /// Returns the command's keys. The first key determines the region.
     pub fn keys(&self) -> Vec<&Bytes> {
         match self {
             Locking::Begin { claims, .. } | Locking::Lock { claims, .. } => {
@@ -195,7 +198,7 @@ impl Locking {
         }
     }
 
-    /// Whether it takes new locks.
+    /// Returns whether the command acquires new locks.
     pub fn acquires(&self) -> bool {
         matches!(self, Locking::Begin { .. } | Locking::Lock { .. })
     }

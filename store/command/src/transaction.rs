@@ -1,8 +1,8 @@
-//! Several steps on the keys of one region, decided together when they are applied.
+//! Single-region transactions: several steps that are evaluated together at apply time.
 //!
-//! The steps are taken in order, each on what the earlier ones left. Either all of them are part of
-//! the region afterwards, or, if a key is not what it is expected to be, none is. A step that what is
-//! stored forbids changes nothing and does not keep the others from being taken.
+//! The steps execute in order, and each sees the effects of the earlier ones. They take effect
+//! atomically, or not at all if a key does not have its expected value. A step that cannot be
+//! applied to the stored value changes nothing, and the other steps still execute.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,143 +13,147 @@ use super::Operation;
 use crate::locking::Claim;
 use crate::value::{PlacementTime, StoredValue};
 
-/// Steps, and what they rest on.
+/// A list of steps and their preconditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
-    /// What must be stored for any step to be taken.
+    /// The values that keys must have for any step to execute.
     pub expected: Vec<Expected>,
-    /// What to do.
+    /// The steps, in execution order.
     pub steps: Vec<Step>,
 }
 
-/// What a key must be.
+/// The expected state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// The key.
     pub key: Bytes,
-    /// Its value and expiry; `None`: it has no value.
+    /// The expected value and expiry, or `None` if the key must have no value.
     pub value: Option<StoredValue>,
 }
 
-/// One change of one key, or a look at it.
+/// A change to one key, or a read of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The key.
     pub key: Bytes,
-    /// When the change is made.
+    /// The condition for making the change.
     pub when: When,
-    /// What to do.
+    /// The change to make.
     pub change: Change,
-    /// Whether the payload from before the step is part of the answer.
+    /// Whether the outcome includes the payload from before the step.
     pub tells_payload: bool,
 }
 
-/// When a step makes its change.
+/// The condition under which a step makes its change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum When {
-    /// Whatever there is.
+    /// Unconditionally.
     Always,
     /// Only if the key has no value.
     IfAbsent,
-    /// Only if it has one.
+    /// Only if the key has a value.
     IfPresent,
-    /// Only if it has this one.
+    /// Only if the key has this value.
     IfIs(Bytes),
 }
 
-/// What a step does.
+/// The action of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Nothing: it only tells what is there.
+    /// Only reads the key.
     Read,
     /// Stores a value.
     Put {
         /// The value.
         payload: Bytes,
-        /// When it expires.
+        /// The expiry of the value.
         expiry: NextExpiry,
     },
     /// Removes the key.
     Remove,
-    /// Gives a key that has a value another expiry.
+    /// Changes the expiry of an existing key.
     Expire {
-        /// Which.
+        /// The new expiry.
         expiry: NextExpiry,
-        /// What the present expiry has to be like.
+        /// The condition on the current expiry.
         only: ExpiryCondition,
     },
-    /// Adds to a whole number; a missing one counts as 0.
+    /// Adds to an integer. A missing value counts as 0.
     Add {
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
-    /// Adds to a decimal number; a missing one counts as 0.
+    /// Adds to a decimal number. A missing value counts as 0.
     AddDecimal {
-        /// What to add, as text.
+        /// The amount to add, as text.
         delta: Bytes,
     },
-    /// Adds bytes to the end of a value; a missing one counts as empty.
+    /// Appends bytes to a value. A missing value counts as empty.
     Append {
-        /// What to add.
+        /// The bytes to append.
         suffix: Bytes,
     },
-    /// Writes over a part of a value; what lies between its end and the offset becomes zeros.
+    /// Overwrites part of a value. A gap between the value's end and the offset is filled with
+    /// zeros.
     Overwrite {
-        /// Where, in bytes from the beginning.
+        /// Offset from the start of the value, in bytes.
         offset: u64,
-        /// What to write; if it is empty, nothing is stored.
+        /// The bytes to write. If empty, nothing is stored.
         bytes: Bytes,
     },
-    /// Stores the value with its expiry under another key.
+    /// Copies the value and its expiry to another key.
     Copy {
-        /// The other key.
+        /// The destination key.
         to: Bytes,
-        /// Whether a value that is there is replaced.
+        /// Whether to replace an existing value at the destination.
         replaces: bool,
-        /// Whether the first key is removed.
+        /// Whether to remove the source key.
         moves: bool,
     },
 }
 
-/// The expiry a key gets.
+/// The new expiry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextExpiry {
-    /// None.
+    /// No expiry.
     Never,
-    /// So many milliseconds from the moment of applying.
+    /// Expires this many milliseconds after the step is applied.
     After(u64),
-    /// This moment; if that is over, the key is removed.
+    /// Expires at this time. If the time has passed, the key is removed.
     At(PlacementTime),
-    /// The one it has.
+    /// Keeps the current expiry.
     Kept,
-    /// So many milliseconds later than the one it has; one that has none keeps none.
+    /// Extends the current expiry by this many milliseconds. A key without an expiry stays without
+    /// one.
     Later(u64),
 }
 
-/// What the present expiry has to be like for a new one to be set. The default: anything.
+/// A condition on the current expiry that must hold for a new one to be set. The default always
+/// holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryCondition {
-    /// Whether there has to be one.
+    /// Whether the key must have an expiry, or must not have one.
     pub exists: Option<bool>,
-    /// How the new one has to compare with it: later or earlier. None at all is later than any.
+    /// Whether the new expiry must be later or earlier than the current one. No expiry counts as
+    /// later than any time.
     pub compares: Option<Ordering>,
 }
 
-/// What became of a step.
+/// The outcome of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepOutcome {
-    /// Whether its condition held and the change was made.
+    /// Whether the step's condition held and the change was made.
     pub done: bool,
-    /// What was there before; without payload unless that was asked for.
+    /// The value before the step. The payload is empty unless it was requested.
     pub previous: Option<StoredValue>,
-    /// The new number, or the new length in bytes, where the step has one; for a look at a value that
-    /// expires, how many milliseconds it will live.
+    /// The new integer or the new length in bytes, for steps that produce one. For a read of an
+    /// expiring value, the remaining time to live in milliseconds.
     pub number: i64,
-    /// The new decimal number, where the step has one.
+    /// The new decimal number, for steps that produce one.
     pub text: Bytes,
 }
 
-/// Why what is stored forbids a step. It changed nothing.
+/// The reason a step cannot be applied to the stored value. The step changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepError {
     /// See [`super::Conflict::NotAnInteger`].
@@ -158,27 +162,27 @@ pub enum StepError {
     Overflow,
     /// See [`super::Conflict::TooLong`].
     TooLong,
-    /// The value is no decimal number.
+    /// The value is not a decimal number.
     NotADecimal,
-    /// The sum has more digits than are counted with.
+    /// The sum has more digits than are supported.
     DecimalOverflow,
     /// There is no value to copy.
     NotFound,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transacted {
-    /// All steps were taken; one outcome for each.
+    /// All steps were executed. Holds one outcome per step.
     Done(Vec<Result<StepOutcome, StepError>>),
-    /// A key is not what was expected: no step was taken.
+    /// A key did not have its expected value. No step was executed.
     Unexpected,
-    /// The values it reads or writes take too many bytes: no step was taken.
+    /// The values read or written exceed the size limit. No step took effect.
     TooLong,
 }
 
 impl Transaction {
-    /// A transaction of one step.
+    /// Creates a transaction with a single step.
     pub fn one(step: Step) -> Transaction {
         Transaction {
             expected: Vec::new(),
@@ -186,18 +190,18 @@ impl Transaction {
         }
     }
 
-    /// As a command whose keys are those of the clients, for another store.
+    /// Encodes the transaction as a command with user keys, for sending to another store.
     pub fn encode(self) -> Bytes {
         Operation::Transaction(self).encode()
     }
 
-    /// All keys it reads or writes; some perhaps more than once.
+    /// Returns all keys that the transaction reads or writes, possibly with duplicates.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let expected = self.expected.iter().map(|expected| &expected.key);
         expected.chain(self.steps.iter().flat_map(Step::keys))
     }
 
-    /// Each of its keys once, ascending.
+    /// Returns one claim per distinct key, in ascending order.
     pub fn claims(&self) -> Vec<Claim> {
         let mut claims: BTreeMap<&Bytes, bool> = self.keys().map(|key| (key, false)).collect();
         let reading = self.steps.iter().filter(|step| {
@@ -217,7 +221,7 @@ impl Transaction {
         claims.into_iter().map(claim).collect()
     }
 
-    /// Gives every key another form.
+    /// Transforms every key with `form`.
     pub fn map_keys(mut self, form: impl Fn(&[u8]) -> Bytes) -> Transaction {
         for expected in &mut self.expected {
             expected.key = form(&expected.key);
@@ -231,7 +235,7 @@ impl Transaction {
         self
     }
 
-    /// Whether it changes nothing.
+    /// Returns whether the transaction is read-only.
     pub fn only_reads(&self) -> bool {
         let mut steps = self.steps.iter();
         steps.all(|step| step.change == Change::Read)
@@ -239,7 +243,7 @@ impl Transaction {
 }
 
 impl ExpiryCondition {
-    /// Whether an expiry may be replaced by the next one.
+    /// Returns whether the expiry `present` may be replaced by `next`.
     pub fn allows(self, present: Option<PlacementTime>, next: Option<PlacementTime>) -> bool {
         let end = PlacementTime(u64::MAX);
         let compares = next.unwrap_or(end).cmp(&present.unwrap_or(end));
@@ -250,7 +254,7 @@ impl ExpiryCondition {
 }
 
 impl Step {
-    /// The keys it reads or writes.
+    /// Returns the keys that the step reads or writes.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let other = match &self.change {
             Change::Copy { to, .. } => Some(to),
@@ -259,7 +263,7 @@ impl Step {
         std::iter::once(&self.key).chain(other)
     }
 
-    /// The keys it may change.
+    /// Returns the keys that the step may change.
     pub fn written_keys(&self) -> impl Iterator<Item = &Bytes> {
         let is_read_only = matches!(
             self.change,

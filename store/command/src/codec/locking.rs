@@ -1,4 +1,4 @@
-//! The encoding of commands, answers and records about locks on raw keys.
+//! The encoding of locking commands on raw keys, and of their answers and records.
 //!
 //! ```text
 //! locking = 0 nonce:u64 count:u32 claim* | 1 owner count:u32 claim*
@@ -22,7 +22,7 @@ use crate::locking::{
 };
 use crate::value::{PlacementTime, StoredValue, ValueError};
 
-/// By their numbers.
+/// The decisions, indexed by their encoded number.
 const DECISIONS: [Decision; 4] = [
     Decision::Ask,
     Decision::Commit,
@@ -132,7 +132,7 @@ pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
 }
 
 impl Answer {
-    /// As it travels from store to store.
+    /// Encodes the answer for sending to another store.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
@@ -156,7 +156,7 @@ impl Answer {
         out.freeze()
     }
 
-    /// Decodes what [`Answer::encode`] made.
+    /// Decodes the output of [`Answer::encode`].
     pub fn decode(input: &Bytes) -> Result<Answer, CommandError> {
         let input = &mut Input(input.clone());
         Ok(match input.u8()? {
@@ -178,7 +178,7 @@ impl Answer {
 }
 
 impl Lock {
-    /// The stored form.
+    /// Encodes the lock in its stored form.
     pub fn encode(&self) -> Bytes {
         let mut out = head(self.serial);
         put_owner(&mut out, &self.owner);
@@ -186,7 +186,7 @@ impl Lock {
         out.freeze()
     }
 
-    /// Takes a stored form apart.
+    /// Decodes a stored lock.
     pub fn decode(stored: &Bytes) -> Result<Lock, ValueError> {
         behind_head(stored, |serial, input| {
             Ok(Lock {
@@ -199,7 +199,7 @@ impl Lock {
 }
 
 impl Record {
-    /// The stored form.
+    /// Encodes the record in its stored form.
     pub fn encode(&self) -> Bytes {
         let mut out = head(self.serial);
         out.put_u64_le(self.nonce);
@@ -208,7 +208,7 @@ impl Record {
         out.freeze()
     }
 
-    /// Takes a stored form apart.
+    /// Decodes a stored record.
     pub fn decode(stored: &Bytes) -> Result<Record, ValueError> {
         behind_head(stored, |serial, input| {
             Ok(Record {
@@ -222,14 +222,14 @@ impl Record {
 }
 
 impl Blocker {
-    /// The lock or record that is stored at an engine key.
+    /// Decodes the lock or record stored at `engine_key`.
     pub fn decode(engine_key: &[u8], stored: &Bytes) -> Result<Blocker, ValueError> {
         let engine_key = Bytes::copy_from_slice(engine_key);
         behind_head(stored, |serial, _| Ok(Blocker { engine_key, serial }))
     }
 }
 
-/// What locks and records begin with.
+/// Encodes the header that locks and records share.
 fn head(serial: Serial) -> BytesMut {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);

@@ -1,4 +1,4 @@
-//! The encoding of commands of transactions over all regions.
+//! The encoding of Percolator commands.
 //!
 //! ```text
 //! 13 prewrite           start primary number{6} flags keys mutation*
@@ -13,12 +13,13 @@
 //! start, number = u64
 //! primary  = bytes
 //! keys     = count:u32 bytes*
-//! flags    = u8, one bit for each truth in the order of the fields
+//! flags    = u8, one bit per boolean, in field order
 //! mutation = bytes action:u8 value:bytes check:u8 assertion:u8
 //! ```
 //!
-//! Numbers stand in the order of the fields, too. Actions are 0 put, 1 insert, 2 delete, 3 lock, 4 check
-//! that there is no value; checks 0 conflicts, 1 locked, 2 nothing; assertions 0 none, 1 exists, 2 does not.
+//! Numbers also appear in field order. Actions are 0 put, 1 insert, 2 delete, 3 lock, 4 check that
+//! there is no value. Checks are 0 conflicts, 1 locked, 2 nothing. Assertions are 0 none, 1 exists,
+//! 2 does not exist.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_transaction::Timestamp;
@@ -38,7 +39,7 @@ const CHECK_STATUS: u8 = 19;
 const CHECK_SECONDARIES: u8 = 20;
 const RESOLVE: u8 = 21;
 
-/// The length behind the kind.
+/// Returns the encoded length of the command after its kind byte.
 pub(super) fn len(command: &Command) -> usize {
     const NUMBER: usize = 8;
     const FLAGS: usize = 1;
@@ -158,7 +159,7 @@ fn put_prewrite(out: &mut BytesMut, it: &Prewrite) {
     }
 }
 
-/// What a mutation stores; empty if it stores nothing.
+/// Returns the value that a mutation stores, or empty bytes if it stores none.
 fn value(mutation: &Mutation) -> Bytes {
     match &mutation.action {
         Action::Put(value) | Action::Insert(value) => value.clone(),
@@ -194,7 +195,7 @@ fn put_flags<const N: usize>(out: &mut BytesMut, flags: [bool; N]) {
     out.put_u8(bits.fold(0, |all, bit| all << 1 | u8::from(bit)));
 }
 
-/// Decodes what stands behind a kind.
+/// Decodes the command body that follows the kind byte.
 pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> {
     if !(PREWRITE..=RESOLVE).contains(&kind) {
         return Err(CommandError::Operation(kind));

@@ -1,4 +1,4 @@
-//! The encoding of transactions and of what became of them.
+//! The encoding of single-region transactions and their outcomes.
 //!
 //! ```text
 //! transaction = count:u32 expected* count:u32 step*
@@ -9,7 +9,8 @@
 //! outcome     = 0 done:u8 optional number:i64 text:bytes | error:u8
 //! ```
 //!
-//! Every step has all fields; those that its change does not use are zero. Errors count from 1.
+//! Every step has all fields; those that its change does not use are zero. Errors are numbered
+//! from 1.
 
 use std::cmp::Ordering;
 
@@ -22,10 +23,10 @@ use crate::transaction::{
 };
 use crate::value::{PlacementTime, StoredValue};
 
-/// What a step takes beside its key, the value it compares with, and its data.
+/// Encoded size of a step, excluding its key, its comparison value and its data.
 const STEP_FIXED_LEN: usize = 1 + 1 + 1 + 1 + 8 + 1 + 1 + 8;
 
-/// A step as it is encoded.
+/// The encoded fields of a step.
 #[derive(Default)]
 struct Flat {
     change: u8,
@@ -223,7 +224,8 @@ fn step(input: &mut Input) -> Result<Step, CommandError> {
     let meant = flat(&change);
     let is_same = (meant.expiry, meant.only, meant.number, meant.data.len())
         == (told.expiry, told.only, told.number, told.data.len());
-    // A field that the change does not use says something all the same: a newer build meant that.
+    // Reject a step that sets a field its change does not use: a newer build gave that field a
+    // meaning.
     if !is_same {
         return Err(CommandError::Operation(told.change));
     }
@@ -303,7 +305,7 @@ const ERRORS: [StepError; 6] = [
 ];
 
 impl Transacted {
-    /// As it travels from store to store.
+    /// Encodes the outcome for sending to another store.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
@@ -320,7 +322,7 @@ impl Transacted {
         out.freeze()
     }
 
-    /// Decodes what [`Transacted::encode`] made.
+    /// Decodes the output of [`Transacted::encode`].
     pub fn decode(input: &Bytes) -> Result<Transacted, CommandError> {
         let mut input = Input(input.clone());
         match input.u8()? {

@@ -4,12 +4,11 @@
 //! stored = flags:u8 [expires_at_ms:u64 little-endian, if flags bit 0] payload
 //! ```
 //!
-//! The other bits of the flags byte are room: bit 1 is meant for a version of the value (eight
-//! bytes after the expiry). A value with a bit this build does not know is refused, not guessed.
+//! The other bits of the flags byte are reserved; bit 1 is intended for a value version (eight
+//! bytes after the expiry). A value with an unknown flag is rejected.
 //!
-//! Time for expiry is placement's time ([`PlacementTime`]), never a wall clock. Each region
-//! replicates the latest it has seen; a value has expired once the region's time has reached
-//! `expires_at`.
+//! Expiry uses placement time ([`PlacementTime`]), never a local wall clock. Each region replicates
+//! the latest time it has seen. A value has expired once the region's time reaches `expires_at`.
 
 use std::fmt;
 
@@ -19,12 +18,12 @@ use tinykv_transaction::RecordError;
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_LEN: usize = 8;
 
-/// Milliseconds since the Unix epoch by placement's clock; 0: not known.
+/// Milliseconds since the Unix epoch on the placement driver's clock, or 0 if unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlacementTime(pub u64);
 
 impl PlacementTime {
-    /// The moment `ms` milliseconds later; the end of time if there is no such moment.
+    /// Returns the time `ms` milliseconds later, saturating on overflow.
     pub fn plus_ms(self, ms: u64) -> PlacementTime {
         PlacementTime(self.0.saturating_add(ms))
     }
@@ -36,37 +35,38 @@ impl fmt::Display for PlacementTime {
     }
 }
 
-/// A raw value taken apart.
+/// A decoded raw value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredValue {
-    /// From this moment of the region's time on the value is gone; `None`: it stays.
+    /// The region time at which the value expires, or `None` if it never expires.
     pub expires_at: Option<PlacementTime>,
-    /// What the user stored.
+    /// The bytes that the user stored.
     pub payload: Bytes,
 }
 
-/// Why bytes are no stored value or record. Only damage that checksums missed, or a newer build, makes one.
+/// An error decoding a stored value or record. Caused only by corruption that checksums missed, or
+/// by data from a newer build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// Not even a flags byte, or no room for the expiry the flags announce.
+    /// The flags byte is missing, or the value is too short for the expiry that the flags indicate.
     #[error("a stored value of {0} bytes is cut short")]
     CutShort(usize),
-    /// A newer build wrote it.
+    /// The value has unknown flags, so a newer build wrote it.
     #[error("a stored value has flags {0:#04x}, of which this build knows only {HAS_EXPIRY:#04x}")]
     Flags(u8),
-    /// The record of a transaction.
+    /// A record of a Percolator transaction cannot be decoded.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// The lock of a raw key, or the record of its transaction.
+    /// A raw key's lock, or the record of its transaction, cannot be decoded.
     #[error("a stored lock cannot be read: {0}")]
     Lock(#[from] crate::CommandError),
 }
 
 impl StoredValue {
-    /// Bytes in front of the payload of a value that does not expire.
+    /// Size of the header before the payload of a value without expiry, in bytes.
     pub const PLAIN_HEADER_LEN: usize = 1;
 
-    /// The stored form of a payload that does not expire.
+    /// Encodes a payload in the stored form, without expiry.
     pub fn encode_plain(payload: &[u8]) -> Bytes {
         let mut out = BytesMut::with_capacity(StoredValue::PLAIN_HEADER_LEN + payload.len());
         out.put_u8(0);
@@ -74,12 +74,12 @@ impl StoredValue {
         out.freeze()
     }
 
-    /// Whether bytes are the stored form of a value that does not expire.
+    /// Returns whether `stored` is the stored form of a value without expiry.
     pub fn is_plain(stored: &[u8]) -> bool {
         stored.first() == Some(&0)
     }
 
-    /// When bytes that are a stored value expire; `None`: never, as far as this build can tell.
+    /// Returns the expiry of a stored value, or `None` if it has none that this build can decode.
     pub fn expiry_of(stored: &[u8]) -> Option<PlacementTime> {
         let (&HAS_EXPIRY, rest) = stored.split_first()? else {
             return None;
@@ -88,7 +88,7 @@ impl StoredValue {
         Some(PlacementTime(u64::from_le_bytes(*expiry)))
     }
 
-    /// The stored form.
+    /// Encodes the value in its stored form.
     pub fn encode(&self) -> Bytes {
         let Some(expires_at) = self.expires_at else {
             return StoredValue::encode_plain(&self.payload);
@@ -100,7 +100,7 @@ impl StoredValue {
         out.freeze()
     }
 
-    /// Takes a stored form apart; the payload shares its allocation.
+    /// Decodes a stored value. The payload shares the input's allocation.
     pub fn decode(stored: &Bytes) -> Result<StoredValue, ValueError> {
         let cut_short = ValueError::CutShort(stored.len());
         let flags = *stored.first().ok_or(cut_short)?;
@@ -117,7 +117,7 @@ impl StoredValue {
         }
     }
 
-    /// Whether the value is gone at this moment of the region's time.
+    /// Returns whether the value has expired at region time `now`.
     pub fn expired_at(&self, now: PlacementTime) -> bool {
         self.expires_at.is_some_and(|expires_at| expires_at <= now)
     }

@@ -98,10 +98,7 @@ async fn count_and_append(running: &Running) {
     assert_eq!(running.append(K, b"!").await.length, 3);
     let refused = running.increment(K, 1, "").await;
     assert_eq!(refused.conflict(), pb::Conflict::NotAnInteger);
-    assert_eq!(
-        refused.error,
-        "the value is no decimal number of 64 bits with a sign"
-    );
+    assert_eq!(refused.error, "the value is not a signed 64-bit integer");
     running.put("k", "9223372036854775807", 0).await;
     let refused = running.increment(K, 1, "").await;
     assert_eq!(refused.conflict(), pb::Conflict::Overflow);
