@@ -1,25 +1,25 @@
-//! Decimal numbers of a fixed number of places, so that every replica adds them alike and 0.1 and 0.2
-//! make 0.3.
+//! Fixed-point decimal arithmetic, so that every replica computes the same sum and 0.1 plus 0.2
+//! equals 0.3.
 
-/// Places behind the point; what is smaller is rounded.
+/// Number of decimal places. Further digits are rounded.
 const PLACES: u32 = 17;
 
-/// Why there is no number.
+/// An error parsing or adding decimal numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DecimalError {
-    /// The text is none.
+    /// The text is not a number.
     Malformed,
-    /// It has more than 21 digits before the point.
+    /// The number has more than 21 digits before the point.
     TooLarge,
 }
 
-/// The sum of two numbers given as text: digits with an optional sign, point and exponent.
+/// Adds two numbers given as text: digits with an optional sign, point and exponent.
 pub(super) fn add(left: &[u8], right: &[u8]) -> Result<String, DecimalError> {
     let sum = parse(left)?.checked_add(parse(right)?);
     Ok(print(sum.ok_or(DecimalError::TooLarge)?))
 }
 
-/// The number in units of the last place.
+/// Parses a number into units of the last decimal place.
 fn parse(text: &[u8]) -> Result<i128, DecimalError> {
     let (is_negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -46,7 +46,8 @@ fn parse(text: &[u8]) -> Result<i128, DecimalError> {
                         value = longer;
                         shift -= i64::from(has_point);
                     }
-                    // Below the last digit that counts, or too large whatever comes.
+                    // Drop the digit: either it is insignificant, or the number is too large
+                    // anyway.
                     None => shift += i64::from(!has_point),
                 }
             }
@@ -66,7 +67,7 @@ fn exponent(text: &[u8]) -> Result<i64, DecimalError> {
     Ok(exponent.into())
 }
 
-/// A positive number times a power of ten, rounded to the nearest.
+/// Multiplies a positive number by a power of ten, rounding to the nearest integer.
 fn shifted(value: i128, shift: i64) -> Option<i128> {
     let power = |exponent: i64| 10_i128.checked_pow(u32::try_from(exponent).ok()?);
     match (value, shift) {

@@ -1,4 +1,5 @@
-//! Finished tables in a log entry. They are taken in only where no lock and no version is in their way.
+//! Ingestion of prebuilt tables from a log entry. Tables are ingested only if they conflict with no
+//! lock and no version.
 
 use std::sync::Arc;
 
@@ -12,12 +13,12 @@ use crate::command::Reply;
 use crate::space;
 use crate::value::{PlacementTime, StoredValue};
 
-/// Each table has to lie in one range of the region.
+/// Checks that each table is contained in one of the region's engine ranges.
 pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusal> {
     let ranges = space::ranges(region);
     for bytes in tables {
         let table = TableImage::parse(bytes.clone()).map_err(|_| Refusal::Malformed {
-            problem: "the bytes are no table",
+            problem: "the bytes are not a valid table",
         })?;
         let [first, last] = table.bounds();
         if !ranges
@@ -58,7 +59,7 @@ pub(super) fn carry_out(
     Ok(Reply::Stored(true))
 }
 
-/// Takes the tables in unless one of their raw keys has a value.
+/// Ingests the tables unless one of their raw keys has a value.
 pub(super) fn carry_out_if_new(
     tables: Vec<Bytes>,
     now: PlacementTime,
@@ -76,7 +77,8 @@ pub(super) fn carry_out_if_new(
                 .filter(|key| space::is_raw(key)),
         );
     }
-    // An expired value counts as none, because a compaction may have dropped it on another replica.
+    // An expired value counts as absent, because a compaction may have dropped it on another
+    // replica.
     let time = state(context).time;
     let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
     match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
@@ -85,7 +87,8 @@ pub(super) fn carry_out_if_new(
     }
 }
 
-/// Whether no key of a table of versions has a lock, or a version that a reader may need.
+/// Returns whether all keys in a table of versions are free of locks and of versions that a reader
+/// may need.
 fn are_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, NeedsKeys> {
     let Ok(pairs) = table.pairs() else {
         return Ok(false);

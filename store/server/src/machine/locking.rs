@@ -1,4 +1,4 @@
-//! What the commands of [`crate::command::locking`] do to a region.
+//! Applies the commands of [`crate::command::locking`] to a region.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::limits::ANSWER_BYTES_MAX;
 use crate::space::Space;
 use crate::value::{PlacementTime, StoredValue, ValueError};
 
-/// Why a command changes nothing for now.
+/// The reason a command cannot be applied at present.
 pub(super) enum Obstacle {
     Blocked(Blocker),
     Unreadable(ValueError),
@@ -39,7 +39,7 @@ impl Obstacle {
     }
 }
 
-/// The region has to hold the first key.
+/// Checks that the keys ascend and that the region contains the first one.
 pub(super) fn check(region: &Arc<Region>, command: &Locking) -> Result<(), Refusal> {
     let keys = command.keys();
     match keys.first() {
@@ -55,7 +55,7 @@ pub(super) fn check(region: &Arc<Region>, command: &Locking) -> Result<(), Refus
     }
 }
 
-/// Refuses an ordinary operation that names a locked key.
+/// Rejects an ordinary operation that accesses a locked key.
 pub(super) fn check_unlocked(
     operation: &Operation,
     context: &ApplyContext<'_>,
@@ -135,7 +135,7 @@ pub(super) fn carry_out(
     }
 }
 
-/// Locks and reads all of these keys, or none.
+/// Locks and reads either all of the claimed keys or none.
 fn lock(
     owner: Owner,
     claims: &[Claim],
@@ -237,7 +237,7 @@ fn load_record(primary: &Bytes, context: &ApplyContext<'_>) -> Result<Option<Rec
     Ok(records.pop().flatten())
 }
 
-/// What stands for each key at the engine key that `place` gives it.
+/// Reads and decodes, for each key, the entry at the engine key that `place` maps it to.
 fn load<T>(
     keys: &[impl AsRef<[u8]>],
     place: fn(&[u8]) -> Vec<u8>,

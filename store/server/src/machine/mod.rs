@@ -1,10 +1,10 @@
-//! The state machine of a region: what commands do to its data.
+//! A region's state machine, which applies commands to the region's data.
 //!
-//! Everything is decided here, when a committed command is applied, from what all replicas share:
-//! the stored values, the command, and the little state that a region has beside its data
-//! ([`MachineState`]). The region's time in it moves up to the time a command carries, and only when a
-//! decision rests on it (a value that may expire is read or written), so that regions without expiring
-//! values never rewrite it.
+//! Every decision is made here, when a committed command is applied, from state that all replicas
+//! share: the stored values, the command, and the region's small metadata ([`MachineState`]). The
+//! region's time in that metadata advances to the command's time only when a decision depends on
+//! it, that is, when an expiring value is read or written. Regions without expiring values
+//! therefore never rewrite it.
 
 mod decimal;
 mod ingest;
@@ -33,7 +33,8 @@ pub(crate) use percolator::is_garbage;
 pub use state::MachineState;
 pub(crate) use transaction::take_steps;
 
-/// Applies commands on raw keys and on those of transactions. Keeps nothing: all state is in the LSM and in the region's state.
+/// Applies commands on raw and transactional keys. It is stateless: all state is in the LSM tree
+/// and in the region's state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RawMachine;
 
@@ -51,7 +52,7 @@ impl StateMachine for RawMachine {
 
     fn decode(command: &Bytes) -> Result<Command, Refusal> {
         Command::decode(command).map_err(|_| Refusal::Malformed {
-            problem: "the bytes are no command of this version",
+            problem: "this version cannot decode the command",
         })
     }
 
@@ -100,7 +101,7 @@ impl StateMachine for RawMachine {
                 .try_for_each(|key| percolator::inside(region, key)),
             Operation::DeleteRange { start, end } => match start < end {
                 false => Err(Refusal::Malformed {
-                    problem: "the range ends where or before it starts",
+                    problem: "the range must end after its start",
                 }),
                 true if space::encloses(region, start, end) => Ok(()),
                 true => Err(outside(start)),
@@ -130,8 +131,8 @@ impl StateMachine for RawMachine {
         !tinykv_keys::is_bootstrap_edge(border)
     }
 
-    /// Compactions drop expired values, and records of transactions below the region's safe point, at
-    /// different times on each replica. Neither counts as content.
+    /// Excludes expired values and transaction records below the region's safe point, because
+    /// compactions drop them at different times on each replica.
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
         if !space::is_raw(key) {
             let machine = || MachineState::decode(&state.machine).ok();
@@ -143,8 +144,8 @@ impl StateMachine for RawMachine {
         MachineState::decode(&state.machine).is_ok_and(|state| expires_at > state.time)
     }
 
-    /// The later of both: no decision of either region is taken back. What cannot be read stays to be
-    /// found.
+    /// Combines both states so that no decision of either region is undone. An undecodable state is
+    /// kept, so that the corruption is detected later.
     fn join(target: &Bytes, source: &Bytes) -> Bytes {
         match (MachineState::decode(target), MachineState::decode(source)) {
             (Ok(of_target), Ok(of_source)) => match of_target.join(of_source) {
@@ -252,7 +253,8 @@ impl StateMachine for RawMachine {
     }
 }
 
-/// Moves the region's time up to what the command carries, because a decision needs it.
+/// Advances the region's time to the command's time and returns the result. Called when a decision
+/// depends on the time.
 fn advance(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime {
     let state = state(context);
     if state.time < now {
@@ -272,7 +274,7 @@ fn raise_safe_point(safe_point: Timestamp, context: &mut ApplyContext<'_>) {
     }
 }
 
-/// The region's time.
+/// Returns the region's time.
 fn reached(context: &ApplyContext<'_>) -> PlacementTime {
     state(context).time
 }
@@ -329,7 +331,7 @@ fn compare_and_swap(
     })
 }
 
-/// A stored value, unless it has expired by now.
+/// Decodes a stored value, returning `None` if it has expired.
 fn live(
     stored: Option<Bytes>,
     now: PlacementTime,
@@ -342,7 +344,8 @@ fn live(
     if value.expires_at.is_none() {
         return Ok(Some(value));
     }
-    // It may have left the disks of other replicas, so it must not make any difference.
+    // An already expired value must not affect the result, because other replicas may have
+    // compacted it away.
     if value.expired_at(reached(context)) {
         return Ok(None);
     }

@@ -1,4 +1,5 @@
-//! Transactions over all regions: the records of a command are read in one go, `tinykv-transaction` decides.
+//! Applies Percolator commands. A command's records are read in one batch, and `tinykv-transaction`
+//! decides the outcome.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::state;
 use crate::command::Reply;
 use crate::space;
 
-/// Whether all keys of a command lie in the region.
+/// Checks that the region contains all keys of a command.
 pub(super) fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refusal> {
     let bounds = space::bounds(region);
     match command.keys().find(|key| !bounds.contains_encoded(key)) {
@@ -24,7 +25,7 @@ pub(super) fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refus
     }
 }
 
-/// Whether the record about a long value belongs to a key of the region.
+/// Checks that the record of an obsolete long value belongs to a key in the region.
 pub(super) fn inside(region: &Arc<Region>, gone: &Bytes) -> Result<(), Refusal> {
     let key = engine::user_key_and_start(gone).map(|(key, _)| key);
     match key.filter(|_| Kind::of(gone) == Some(Kind::Gone)) {
@@ -91,7 +92,8 @@ pub(super) fn carry_out(
     })))
 }
 
-/// Whether nobody needs a record any more, by the region's safe point if there is one.
+/// Returns whether a record is obsolete at the region's safe point. Without a safe point, no record
+/// is.
 pub(crate) fn is_garbage(
     key: &[u8],
     record: &[u8],

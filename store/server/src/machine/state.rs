@@ -1,4 +1,4 @@
-//! What a region keeps beside its data.
+//! The state that a region keeps in addition to its data.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_replica::ReadError;
@@ -7,36 +7,37 @@ use tinykv_transaction::Timestamp;
 use crate::command::locking::Serial;
 use crate::value::PlacementTime;
 
-/// What the decisions of a region rest on beside its data. Replicated with the region; only `cleared` ever
-/// goes back, in a merge.
+/// The state, other than data, on which a region's decisions depend. It is replicated with the
+/// region. Only `cleared` can decrease, and only in a merge.
 ///
 /// ```text
 /// state = (nothing) | 1 time_ms:u64 | 2 time_ms:u64 safe_point:u64
 ///       | 3 time_ms:u64 safe_point:u64 locked:u64 cleared:u64
 /// ```
 ///
-/// The shortest form that says everything is written, so that a region writes nothing before it needs to,
-/// and older builds can read those that have no safe point.
+/// The shortest form that holds all non-zero fields is written. A region thus writes nothing until
+/// it needs to, and older builds can read a state without a safe point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MachineState {
-    /// The latest of placement's time that a decision rests on.
+    /// The latest placement time on which a decision depended.
     pub time: PlacementTime,
-    /// What no reader at or after it needs may be gone. Zero: nothing is.
+    /// The safe point. Data that no reader at or after it needs may have been removed. Zero means
+    /// that nothing was removed.
     pub safe_point: Timestamp,
     /// The serial of the latest lock on a raw key.
     pub locked: Serial,
-    /// No lock with this serial or a lower one is left. At most `locked`.
+    /// All locks up to and including this serial are released. At most `locked`.
     pub cleared: Serial,
 }
 
 impl MachineState {
-    /// How many numbers each form has.
+    /// Each format byte, with the number of fields in that format.
     const FORMS: [(u8, usize); 3] = [(1, 1), (2, 2), (3, 4)];
 
-    /// Reads what the machine keeps in a region's state.
+    /// Decodes the state machine's part of a region's state.
     ///
     /// # Errors
-    /// The bytes are damaged, or of a newer build.
+    /// Fails if the bytes are corrupt or were written by a newer build.
     pub fn decode(machine: &[u8]) -> Result<MachineState, ReadError> {
         let Some((format, numbers)) = machine.split_first() else {
             return Ok(MachineState::default());
@@ -71,12 +72,12 @@ impl MachineState {
         out.freeze()
     }
 
-    /// Whether raw keys of the region may be locked.
+    /// Returns whether raw keys of the region may be locked.
     pub(crate) fn may_have_locks(self) -> bool {
         self.cleared < self.locked
     }
 
-    /// The state of two regions that become one: it is true of the keys of both.
+    /// Returns the state of two merged regions, which is valid for the keys of both.
     pub(super) fn join(self, other: MachineState) -> MachineState {
         MachineState {
             time: self.time.max(other.time),

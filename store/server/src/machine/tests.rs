@@ -248,7 +248,7 @@ fn key() -> impl Strategy<Value = Bytes> {
     (0_u8..6).prop_map(|letter| Space::Plain.engine_key(&[b'b' + letter]))
 }
 
-/// Small numbers, and texts that are none.
+/// Small numbers, and texts that are not numbers.
 fn payload() -> impl Strategy<Value = Bytes> {
     (0_u8..4).prop_map(|number| Bytes::from(["1", "-2", "0", "x"][usize::from(number)]))
 }
@@ -454,7 +454,8 @@ fn a_region_without_expiring_values_never_writes_its_time() {
     assert_eq!(single.time(), PlacementTime(0));
 }
 
-/// What has expired may be gone from one disk and not from another: no difference of the replicas.
+/// An expired value may be gone from one disk and remain on another, which is not a divergence
+/// between replicas.
 #[test]
 fn what_has_expired_by_the_regions_time_is_no_content() {
     let state = |time| {

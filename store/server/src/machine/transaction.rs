@@ -1,4 +1,5 @@
-//! Transactions: the steps are taken on a picture of the keys, and written once all were taken.
+//! Applies single-region transactions. The steps execute on an in-memory copy of the keys, which is
+//! written after the last step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub(super) fn transact(
     for (key, stored) in keys.into_iter().zip(stored) {
         match stored.as_ref().map(StoredValue::decode).transpose() {
             Ok(None) => {}
-            // It may have left the disks of other replicas, so it must not make any difference.
+            // An already expired value must not affect the result, because other replicas may have
+            // compacted it away.
             Ok(Some(value)) if value.expired_at(reached) => {}
             Ok(Some(value)) => {
                 values.insert(key, value);
@@ -53,8 +55,8 @@ pub(super) fn transact(
     Ok(Reply::Transacted(transacted))
 }
 
-/// The outcome of a transaction whose keys have these values, and the stored forms that it leaves in the keys
-/// that it changes.
+/// Executes a transaction on the given values. Returns its outcome and the new stored form of each
+/// changed key.
 pub(crate) fn take_steps(
     transaction: Transaction,
     values: BTreeMap<Bytes, StoredValue>,
@@ -73,7 +75,8 @@ pub(crate) fn take_steps(
     let mut outcomes = Vec::with_capacity(transaction.steps.len());
     for step in transaction.steps {
         outcomes.push(picture.take(step));
-        // Part of the format, as the length of a value is: all replicas have to draw it alike.
+        // This limit is part of the format, like the maximum value size: all replicas must enforce
+        // the same one.
         if picture.bytes > ANSWER_BYTES_MAX {
             return (Transacted::TooLong, BTreeMap::new());
         }
@@ -93,15 +96,15 @@ fn needs_time(step: &Step) -> bool {
     }
 }
 
-/// The keys of a transaction as its steps have left them.
+/// The working copy of a transaction's keys, with the effects of the steps so far.
 struct Picture {
-    /// Those that have a value.
+    /// The keys that have a value.
     values: BTreeMap<Bytes, StoredValue>,
-    /// Those that are to be written.
+    /// The keys that must be written.
     changed: BTreeSet<Bytes>,
     /// The region's time.
     time: PlacementTime,
-    /// Bytes of payloads written and told so far.
+    /// Payload bytes written and returned so far.
     bytes: usize,
 }
 
@@ -243,7 +246,7 @@ impl Picture {
     }
 }
 
-/// A value with bytes written over it from an offset on; zeros fill a gap.
+/// Returns `payload` with `bytes` written at `offset`. A gap is filled with zeros.
 fn overwritten(payload: &Bytes, offset: u64, bytes: &Bytes) -> Result<Bytes, StepError> {
     let offset = usize::try_from(offset).map_err(|_| StepError::TooLong)?;
     let end = offset.checked_add(bytes.len());

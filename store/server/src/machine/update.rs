@@ -1,7 +1,7 @@
-//! Updates that read what they change: increment, append, conditional put, counted removal, expiry.
+//! Read-modify-write updates: increment, append, conditional put, counted removal and expiry.
 //!
-//! All of them see a value that has expired by the region's time as none at all, and a value they
-//! only change keeps the expiry it has.
+//! All of them treat a value that has expired by the region's time as absent. A value that is
+//! modified rather than replaced keeps its expiry.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{advance, live};
 use crate::command::{Condition, Conflict, Expiry, NewExpiry, Reply};
 use crate::value::{PlacementTime, StoredValue};
 
-/// What a conditional put asks for.
+/// The arguments of a conditional put.
 pub(super) struct Put {
     pub(super) key: Bytes,
     pub(super) stored: Bytes,
@@ -64,7 +64,7 @@ pub(super) fn append(
     let (head, expires_at) = previous.map_or((Bytes::new(), None), |value| {
         (value.payload, value.expires_at)
     });
-    // The limit is part of the format: all replicas have to draw it at the same length.
+    // This limit is part of the format: all replicas must enforce the same one.
     let length = head.len() + suffix.len();
     if length > VALUE_BYTES_MAX {
         return Ok(Reply::Conflict(Conflict::TooLong(length)));
@@ -122,7 +122,7 @@ pub(super) fn remove(
         if stored.is_none() {
             continue;
         }
-        // What cannot be read is no value anybody could have got, but there is something to go.
+        // An undecodable value counts as removed: no client could read it, but the key exists.
         if !matches!(live(stored, now, context), Ok(None)) {
             removed += 1;
         }
@@ -175,8 +175,8 @@ fn with_expiry(plain: &Bytes, expires_at: Option<PlacementTime>) -> Bytes {
     .encode()
 }
 
-/// The number that a text says exactly as it would be written: no plus, no leading zeros, no
-/// spaces, no minus before zero.
+/// Parses an integer in canonical form: no plus sign, no leading zeros, no spaces and no negative
+/// zero.
 pub(super) fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let canonical = match digits {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::*;
 use crate::command::{Condition, Conflict, Expiry, NewExpiry};
 
-/// What the commands mean, said once more and simply.
+/// A simple second implementation of the commands' semantics.
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) time: u64,

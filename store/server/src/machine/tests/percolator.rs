@@ -1,4 +1,5 @@
-//! Transactions over all regions, as the driver applies them. What they decide is tested where that stands.
+//! Percolator commands as the driver applies them. Their decision logic is tested in
+//! `tinykv-transaction`.
 
 use tinykv_keys::engine;
 use tinykv_transaction::answer::Answer;

@@ -111,7 +111,7 @@ fn nothing_is_done_if_a_key_is_another() {
         single.transact(11, met, change()),
         Transacted::Done(_)
     ));
-    // What has expired is absent.
+    // An expired value counts as absent.
     let change = vec![step(b"l", Change::Remove)];
     assert!(matches!(
         single.transact(15, vec![absent(b"k")], change),
@@ -315,8 +315,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    /// Nobody can tell steps that are taken together from the same steps one by one, but by what comes
-    /// between these.
+    /// Steps in one transaction have the same effect as the same steps executed one by one with
+    /// nothing in between.
     #[test]
     fn steps_taken_together_do_what_they_do_one_by_one(steps in vec(any_step(), 1..12)) {
         let (mut together, mut apart) = (Single::open(), Single::open());

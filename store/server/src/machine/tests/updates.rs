@@ -66,8 +66,8 @@ fn stored(value: &'static str, expires_at: Option<u64>) -> Option<(Bytes, Option
     Some((Bytes::from_static(value.as_bytes()), expires_at))
 }
 
-/// What each update does to a value of `5` that expires at 1,100, one moment before and at that
-/// moment: its reply, and what is stored then.
+/// Checks the reply and the stored result of each update to a value of `5` that expires at 1,100,
+/// both just before and at that time.
 #[test]
 fn up_to_its_last_moment_a_value_counts_and_keeps_its_expiry() {
     type After = (Reply, Option<(Bytes, Option<u64>)>);
