@@ -1,4 +1,4 @@
-//! Tells the crate which commit it is built from, for `--version`.
+//! Embeds the commit that the crate is built from, for `--version`.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ fn main() {
         .filter(|commit| !commit.is_empty())
         .or_else(|| git(&["rev-parse", "--short=12", "HEAD"]))
         .unwrap_or_else(|| "unknown".to_owned());
-    // A development build may be of a later state than its commit says.
+    // A development build may contain changes made after that commit.
     let suffix = if release { "" } else { "-dev" };
     println!("cargo::rustc-env=TINYKV_COMMIT={commit}{suffix}");
 }

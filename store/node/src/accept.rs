@@ -1,8 +1,8 @@
-//! Takes the connections of a port, one after the other.
+//! Accepts the connections of a port, one at a time.
 //!
-//! When the process or the machine is out of descriptors, `accept` fails at once and again and again,
-//! for the connection stays in the queue. So a failure is followed by a pause, is counted, and is
-//! logged once in a while.
+//! When the process or the machine runs out of file descriptors, `accept` fails immediately and
+//! repeatedly, because the connection stays in the queue. Each failure is therefore counted and
+//! followed by a pause, and logging is rate-limited.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,15 +14,15 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 use tonic::transport::server::TcpIncoming;
 
-/// Time between a failure and the next attempt.
+/// Delay between a failed `accept` and the next attempt.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Failures within this time after one that was logged are only counted.
+/// Minimum interval between two logged failures. Failures in between are only counted.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Connections that the system queues. Beyond them a client waits a second to try again.
+/// Length of the listen queue. A client that finds it full waits a second before retrying.
 const BACKLOG: u32 = 4096;
 
-/// Binds a port with room for many clients that connect at once.
+/// Binds a port with a backlog large enough for bursts of connections.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -33,19 +33,19 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Takes the connections of one port.
+/// An acceptor for the connections of one port.
 #[derive(Debug)]
 pub struct Acceptor {
     incoming: TcpIncoming,
-    /// What clients speak there, for the log.
+    /// The name of the port's protocol, for log messages.
     protocol: &'static str,
     failures: Counter,
     logged: Option<Instant>,
 }
 
 impl Acceptor {
-    /// Takes connections from a port that is bound. `keepalive`: how often the operating system
-    /// asks a silent client whether it still lives; `None`: never.
+    /// Creates an acceptor for a bound port. `keepalive` is the idle time before the operating
+    /// system sends TCP keepalive probes; `None` disables them.
     pub fn new(
         listener: TcpListener,
         protocol: &'static str,
@@ -61,13 +61,13 @@ impl Acceptor {
         }
     }
 
-    /// Counts the attempts that failed.
+    /// Returns the counter of failed `accept` calls.
     pub fn failures(&self) -> Counter {
         self.failures.clone()
     }
 
-    /// The next connection. `on_failure` is called after each failed attempt and may close something
-    /// that is worth less than a new connection.
+    /// Waits for the next connection. `on_failure` is called after each failed attempt and may free
+    /// a descriptor by closing something less important.
     pub async fn next(&mut self, on_failure: impl Fn()) -> TcpStream {
         loop {
             match self.incoming.next().await {
@@ -76,7 +76,7 @@ impl Acceptor {
                     self.note(&error);
                     on_failure();
                 }
-                // A listener has no end.
+                // A listener's stream never ends.
                 None => {}
             }
             sleep(PAUSE).await;
@@ -88,7 +88,7 @@ impl Acceptor {
         if self.logged.is_none_or(|logged| logged.elapsed() > QUIET) {
             self.logged = Some(Instant::now());
             let protocol = self.protocol;
-            tracing::warn!(protocol, "cannot take connections, they wait: {error}");
+            tracing::warn!(protocol, "cannot accept queued connections: {error}");
         }
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     #[tokio::test]
     async fn a_port_that_cannot_be_taken_from_costs_no_core() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        // SAFETY: the socket is open. From now on `accept` fails at once, as it does at EMFILE.
+        // SAFETY: the socket is open. After this call `accept` fails immediately, as with `EMFILE`.
         let code = unsafe { libc::shutdown(listener.as_raw_fd(), libc::SHUT_RDWR) };
         assert_eq!(code, 0, "{}", io::Error::last_os_error());
         let mut acceptor = Acceptor::new(listener, "gRPC", None);

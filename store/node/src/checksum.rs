@@ -1,17 +1,18 @@
-//! Sums over what replicas hold, so that somebody can compare them (F3).
+//! Checksums of replicas, for comparing the replicas of a region (F3).
 //!
-//! A check is an entry of the region's log: every replica that applies it is to sum up the same state
-//! and data. The shard's thread only takes a snapshot of the engine; a thread of the pool reads it, 16
-//! MiB at a turn with a pause between turns, so that a check never takes more than a part of the disk
-//! from those who ask for something. The sum waits on a board until the leader's store fetches it.
+//! A check is an entry in the region's log, so every replica that applies it should compute its
+//! checksum over the same state and data. The shard's thread only takes an engine snapshot. A pool
+//! thread reads the snapshot in turns of 16 MiB and pauses between them, so that a check leaves
+//! disk bandwidth for requests. The result is kept until the leader's store fetches it.
 //!
-//! What counts. The region's replicated state (range, epoch, peers, the machine's own), then each key and
-//! value in order, with their lengths. Left out is what replicas may drop from their disks each at its
-//! own time ([`StateMachine::is_content`]): values that have expired by the region's time.
+//! The checksum covers the region's replicated state (range, epoch, peers and the state machine's
+//! own state), then each key and value in order, with their lengths. It excludes data that replicas
+//! may drop from disk at different times ([`StateMachine::is_content`]): values that have expired
+//! according to the region's time.
 //!
-//! Bounds: [`RUNNING_MAX`] sums are worked out at once on a store, a further one is refused; the last
-//! [`KEPT_MAX`] are kept. A replica that is started anew may apply the entry again, and sum up again:
-//! nobody waits for that, and it ends up on the board like any other.
+//! A store computes at most [`RUNNING_MAX`] checksums concurrently and rejects further checks. It
+//! keeps the last [`KEPT_MAX`] results. A restarted replica may apply the entry again and recompute
+//! the checksum. No caller waits for that result, and it is stored like any other.
 //!
 //! [`StateMachine::is_content`]: tinykv_replica::StateMachine::is_content
 
@@ -25,38 +26,38 @@ use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{Check, KeyRange, RegionState};
 use tokio::sync::watch;
 
-/// Sums worked out at once.
+/// Maximum number of concurrent checksum jobs.
 pub const RUNNING_MAX: usize = 4;
-/// Sums that are kept.
+/// Maximum number of results that are kept.
 pub const KEPT_MAX: usize = 256;
 /// Bytes of keys and values read in one turn.
 const TURN_BYTES_MAX: u64 = 16 << 20;
 
-/// What a replica holds as of an entry.
+/// The checksum of a replica's contents at a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sum {
-    /// The last entry applied to it.
+    /// The last entry that the replica had applied.
     pub entry: EntryId,
     /// CRC-32C of the region's state, then of all keys and values in order.
     pub crc32c: u32,
-    /// How many there are.
+    /// Number of key-value pairs covered.
     pub pairs: u64,
-    /// Bytes of keys and values.
+    /// Total size of the covered keys and values, in bytes.
     pub bytes: u64,
 }
 
-/// Why there is no sum.
+/// The reason a checksum could not be computed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotSummed {
-    /// See [`RUNNING_MAX`].
-    #[error("the store works out {RUNNING_MAX} sums already")]
+    /// The store is too busy; see [`RUNNING_MAX`].
+    #[error("the store is already computing {RUNNING_MAX} checksums")]
     Busy,
-    /// The engine could not read.
+    /// The engine failed to read the replica.
     #[error("the replica cannot be read: {0}")]
     Unreadable(String),
 }
 
-/// The sums of a store, by region and check.
+/// A store's checksum results, by region and check id.
 #[derive(Debug, Default)]
 pub struct Checksums {
     board: Mutex<Board>,
@@ -68,14 +69,14 @@ type Key = (GroupId, u64);
 #[derive(Debug, Default)]
 struct Board {
     running: usize,
-    /// `None`: being worked out.
+    /// The result of each check; `None` while it is in progress.
     sums: BTreeMap<Key, Option<Result<Sum, NotSummed>>>,
-    /// Those that are finished, from the oldest on.
+    /// The finished checks, oldest first.
     finished: VecDeque<Key>,
 }
 
 impl Checksums {
-    /// Notes that a sum is being worked out; `false` if it must not be.
+    /// Registers a check as in progress. Returns `false` if too many are running already.
     pub(crate) fn begin(&self, check: &Check) -> bool {
         let key = (check.group, check.id);
         let mut board = self.board.lock();
@@ -90,7 +91,7 @@ impl Checksums {
         false
     }
 
-    /// Puts up what came of it.
+    /// Publishes the result of a check.
     pub(crate) fn end(&self, check: &Check, result: Result<Sum, NotSummed>) {
         let mut board = self.board.lock();
         board.running -= 1;
@@ -99,8 +100,8 @@ impl Checksums {
         self.news.send_replace(());
     }
 
-    /// Waits until there is a sum for a check, or the reason why there is none. For ever, if the
-    /// check never comes: whoever waits sets a limit.
+    /// Waits for the result of a check. The caller must set a timeout, because this never returns
+    /// if the check is never applied here.
     pub async fn wait(&self, group: GroupId, check: u64) -> Result<Sum, NotSummed> {
         let mut news = self.news.subscribe();
         loop {
@@ -110,7 +111,7 @@ impl Checksums {
             }
             if news.changed().await.is_err() {
                 // The sender is a part of `self`.
-                unreachable!("the board is there as long as somebody looks at it");
+                unreachable!("the sender lives as long as the checksums do");
             }
         }
     }
@@ -128,15 +129,15 @@ impl Board {
     }
 }
 
-/// Which pairs count: [`tinykv_replica::StateMachine::is_content`].
+/// A filter for the pairs that the checksum covers: [`tinykv_replica::StateMachine::is_content`].
 type IsContent = fn(&RegionState, &[u8], &Bytes) -> bool;
 
-/// A sum that is being worked out, turn by turn.
+/// A checksum computation that proceeds in turns.
 pub(crate) struct Summing {
     snapshot: Snapshot,
     state: Arc<RegionState>,
     is_content: IsContent,
-    /// What is left to be read.
+    /// The ranges that remain to be read.
     ranges: VecDeque<KeyRange>,
     sum: Sum,
 }
@@ -157,7 +158,7 @@ impl Summing {
         }
     }
 
-    /// Reads on; the sum, once everything was read.
+    /// Reads one turn's worth of data. Returns the checksum once all ranges have been read.
     pub(crate) fn turn(&mut self) -> Result<Option<Sum>, LsmError> {
         self.turn_of(TURN_BYTES_MAX)
     }
@@ -179,7 +180,7 @@ impl Summing {
                     self.sum.bytes += (key.len() + value.len()) as u64;
                 }
                 if read >= bytes_max {
-                    // The key after this one.
+                    // Resume at the successor of this key.
                     range.start = Bytes::from([key, &[0]].concat());
                     break false;
                 }
@@ -193,7 +194,8 @@ impl Summing {
     }
 }
 
-/// With its length in front, so that no byte can move from one string to the next unseen.
+/// Adds `bytes` to a CRC with a length prefix, so that moving a byte between adjacent strings
+/// changes the checksum.
 fn framed(crc: u32, bytes: &[u8]) -> u32 {
     let length = (bytes.len() as u64).to_le_bytes();
     crc32c::crc32c_append(crc32c::crc32c_append(crc, &length), bytes)

@@ -1,8 +1,9 @@
-//! The processes of clones, which a store or a placement member runs as its children.
+//! Clone processes, which a store or a placement member runs as its children.
 //!
-//! `clones/NAME` in the parent's data directory holds `data`, the child's own data directory, its `log`, and
-//! `FLAGS`, its addresses. `FLAGS` is written last: a directory without it is never started. A child has the
-//! certificates and the policy of its parent, and ends with it.
+//! `clones/NAME` in the parent's data directory holds `data` (the child's data directory), `log`
+//! and `FLAGS` (the child's addresses). `FLAGS` is written last, and a directory without it is
+//! never started. A child uses its parent's certificates and policy, and exits when the parent
+//! does.
 
 mod child;
 
@@ -23,34 +24,35 @@ use crate::identity::create_durably;
 use crate::security::{SecurityArgs, Session, saved_policy};
 use child::Flags;
 
-/// Clones beside one process.
+/// Maximum number of clones per process.
 const CLONES_MAX: usize = 8;
 
-/// Fills the data directory of a child that is reached at an address. It may wait for the disk.
+/// A function that populates a child's data directory, given the child's advertised address. It may
+/// block on disk I/O.
 pub type Seed = Box<dyn Fn(&ManageRequest, &Path, &str) -> Result<(), Failure> + Send + Sync>;
 
 /// The process that is cloned.
 pub struct Parent {
-    /// Its data directory.
+    /// The parent's data directory.
     pub data_dir: PathBuf,
-    /// Where it listens.
+    /// The parent's listen address.
     pub addr: SocketAddr,
-    /// Where others reach it.
+    /// The parent's advertised address.
     pub advertised: String,
-    /// Where it serves Redis's clients.
+    /// The address on which the parent serves Redis clients.
     pub resp_addr: Option<SocketAddr>,
-    /// Its certificates.
+    /// The parent's security settings, including its certificates.
     pub security: SecurityArgs,
-    /// The bytes of memory that it plans with. A child gets a quarter.
+    /// The parent's memory budget, in bytes. A child gets a quarter of it.
     pub memory: u64,
     /// See [`Seed`].
     pub seed: Seed,
 }
 
-/// `tinykv.backup.Clones`.
+/// The `tinykv.backup.Clones` service.
 pub struct Clones {
     parent: Arc<Parent>,
-    /// Held during a whole call, so that calls take turns.
+    /// The running children, by name. The lock is held for a whole call, which serialises calls.
     children: Mutex<BTreeMap<String, Child>>,
 }
 
@@ -88,7 +90,7 @@ impl clones_server::Clones for Clones {
 }
 
 impl Clones {
-    /// The service of a process.
+    /// Creates the gRPC service for a parent process.
     pub fn server(parent: Parent) -> ClonesServer<Clones> {
         ClonesServer::new(Clones {
             parent: Arc::new(parent),
@@ -112,7 +114,7 @@ impl Clones {
             }
             CloneAction::Stop | CloneAction::Delete => {
                 if let Some(mut child) = children.remove(&name) {
-                    // Everything that it has acknowledged is durable.
+                    // Killing is safe: every write that the child has acknowledged is durable.
                     child.kill().await.map_err(Failure::other)?;
                 }
             }

@@ -1,9 +1,9 @@
-//! Who may be connected to the port of gRPC and HTTP, when not everybody can.
+//! Connection limits for the gRPC and HTTP port.
 //!
-//! What a connection is for shows with its first request. Until then it is *silent*, and the oldest
-//! silent one is closed when another needs its place: connections that are opened and left alone keep
-//! no other out. Peers (processes of the cluster) and clients have places of their own, so that no
-//! number of clients cuts the cluster apart. A client without a place is told so.
+//! A connection is classified by its first request. Until then it is *silent*. The oldest silent
+//! connection is closed when a new one needs its slot, so unused connections cannot lock others
+//! out. Peers (processes of the cluster) and clients have separate slots, so that no number of
+//! clients can partition the cluster. A client without a slot gets an error.
 
 mod connection;
 mod gate;
@@ -32,7 +32,7 @@ use connection::Connection;
 pub(crate) use gate::{Gate, unknown_path};
 use places::{Kind, Places, Purpose};
 
-/// The connections of a port. Clones are the same ones.
+/// The connections of a port. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Connections {
     places: Arc<Mutex<Places>>,
@@ -40,7 +40,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// None yet, and room for the share of peers and that of clients.
+    /// Creates an empty set with the peer and client limits of `shares`.
     pub fn new(shares: Shares) -> Connections {
         Connections {
             places: Arc::new(Mutex::new(Places::new(shares.peers, shares.clients))),
@@ -48,7 +48,7 @@ impl Connections {
         }
     }
 
-    /// Registers what is counted.
+    /// Registers the connection metrics.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "tinykv_grpc_connections_refused",
@@ -61,7 +61,7 @@ impl Connections {
         registry.register_collector(Box::new(open));
     }
 
-    /// The connections that have a place, as they come.
+    /// Returns a stream of the accepted connections that obtained a slot.
     pub(crate) fn take(
         self,
         acceptor: Acceptor,
@@ -100,17 +100,17 @@ impl Connections {
     }
 }
 
-/// The place of one connection.
+/// The slot of one connection.
 #[derive(Debug)]
 struct Place {
     connections: Connections,
     id: u64,
-    /// Changed with the places locked after it.
+    /// The connection's classification. Lock order: this first, then the `Places`.
     kind: Mutex<Kind>,
 }
 
 impl Place {
-    /// Whether a request with this path is served.
+    /// Classifies the connection by a request's path and returns whether to serve the request.
     fn allows(&self, path: &str) -> bool {
         let mut kind = self.kind.lock();
         let purpose = match *kind {
@@ -131,7 +131,8 @@ impl Place {
     }
 }
 
-/// Gives a place back when it is dropped; requests may outlive their connection.
+/// A guard that frees a slot when dropped. It is separate from `Place` because requests may outlive
+/// their connection.
 #[derive(Debug)]
 struct Occupied(Arc<Place>);
 
@@ -142,7 +143,7 @@ impl Drop for Occupied {
     }
 }
 
-/// Shows who is connected.
+/// A metrics collector for the number of open connections of each kind.
 #[derive(Debug)]
 struct OpenConnections {
     places: Arc<Mutex<Places>>,

@@ -1,46 +1,47 @@
-//! File descriptors: how many the process may have, and what they are for.
+//! The file descriptor limit and its division among tables and connections.
 //!
-//! A shell's default is 1,024, of which a few hundred idle clients leave nothing to the disk. So the
-//! process takes all that it may have, and everything that can pile up gets a share: the tables of
-//! the engine are closed and opened again within theirs, connections beyond theirs are refused.
+//! A shell's default limit is 1,024, so a few hundred idle clients could leave no descriptors for
+//! disk I/O. The process therefore raises its limit to the maximum and gives a share to each use
+//! that can grow. The engine closes and reopens tables to stay within its share. Connections beyond
+//! their share are rejected.
 
 use std::io;
 
 use crate::failure::Failure;
 
-/// With fewer descriptors a process does not start.
+/// Minimum descriptor limit with which a process starts.
 pub const DESCRIPTORS_MIN: u64 = 160;
 
-/// For what is bounded by itself: the segments of the log (66), files being written, received and
-/// sent, the runtime, locks, and connections to placement.
+/// Descriptors reserved for uses that are already bounded: log segments (66), files being written,
+/// received or sent, the runtime, locks, and connections to placement.
 const RESERVED: u64 = 104;
 
-/// Connections by Redis's protocol that a process is to have if it can: its clients open one for each
-/// thread or task, where a client by gRPC sends all calls through one.
+/// Target number of Redis connections. Redis clients open one connection per thread or task,
+/// whereas a gRPC client sends all calls over one.
 const RESP_WANTED: u64 = 10_000;
 
-/// What each of the other shares gets before those have so many.
+/// Descriptors that each other share gets before Redis connections take priority.
 const OTHERS_WANTED: u64 = 3_000;
 
-/// More are not shared out, whatever the limit: nothing here needs them.
+/// Maximum number of descriptors that are divided into shares. No use needs more.
 const DESCRIPTORS_MAX: u64 = 1 << 20;
 
-/// How many descriptors there are for what.
+/// The number of descriptors allotted to each use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// Tables of the engine that are open at once.
+    /// Maximum number of open table files.
     pub tables: usize,
-    /// Connections of other processes of the cluster.
+    /// Maximum number of connections from other processes of the cluster.
     pub peers: usize,
-    /// Connections of clients by gRPC and HTTP.
+    /// Maximum number of gRPC and HTTP client connections.
     pub clients: usize,
-    /// Connections of clients by Redis's protocol.
+    /// Maximum number of Redis client connections.
     pub resp: usize,
 }
 
 impl Shares {
-    /// The shares of a process that serves Redis's protocol and may have so many descriptors: a quarter
-    /// each, but for what connections by Redis's protocol get beyond that.
+    /// Divides `limit` descriptors for a process that serves the Redis protocol. Each use gets a
+    /// quarter, unless Redis connections take more to approach their target.
     pub fn of(limit: u64) -> Shares {
         let rest = limit.clamp(DESCRIPTORS_MIN, DESCRIPTORS_MAX) - RESERVED;
         let enough = OTHERS_WANTED.max(rest.saturating_sub(RESP_WANTED) / 3);
@@ -48,14 +49,14 @@ impl Shares {
         let count = |share| usize::try_from(share).unwrap_or(usize::MAX);
         Shares {
             tables: count(other),
-            // One that comes in and one that goes out for each process.
+            // Each process needs one incoming and one outgoing connection.
             peers: count(other / 2),
             clients: count(other),
             resp: count(rest - 3 * other),
         }
     }
 
-    /// The shares of a process that does not serve it.
+    /// Returns the shares for a process that does not serve the Redis protocol.
     #[must_use]
     pub fn without_resp(self) -> Shares {
         Shares {
@@ -66,10 +67,10 @@ impl Shares {
     }
 }
 
-/// Takes as many descriptors as the system grants this process and returns their number.
+/// Raises the descriptor limit to the maximum that the system allows, and returns the new limit.
 ///
 /// # Errors
-/// [`Failure::Configuration`] when they do not suffice.
+/// [`Failure::Configuration`] if the limit is too low.
 pub fn raise_limit() -> Result<u64, Failure> {
     let fail = |error| Failure::other(format!("cannot read the limit of open files: {error}"));
     let before = limit().map_err(fail)?;
@@ -77,7 +78,7 @@ pub fn raise_limit() -> Result<u64, Failure> {
         rlim_cur: before.rlim_max,
         rlim_max: before.rlim_max,
     };
-    // SAFETY: the structure lives through the call.
+    // SAFETY: `raised` outlives the call.
     let code = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) };
     let raised_error = (code != 0).then(io::Error::last_os_error);
     let now = limit().map_err(fail)?;
@@ -99,7 +100,7 @@ pub fn raise_limit() -> Result<u64, Failure> {
     Ok(now.rlim_cur)
 }
 
-/// The shares of this process as it is limited now.
+/// Returns the shares for the process's current descriptor limit.
 pub fn shares() -> Shares {
     Shares::of(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
 }
@@ -109,7 +110,7 @@ pub(crate) fn limit() -> io::Result<libc::rlimit> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: the structure is writable and lives through the call.
+    // SAFETY: `limit` is writable and outlives the call.
     let code = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
     match code {
         0 => Ok(limit),

@@ -1,7 +1,7 @@
-//! Which regions live here, for everybody but their shards.
+//! An index of the regions on this node, for use outside their shards.
 //!
-//! Shards publish; services look up by group or key, read lease cells and leaders. What stands
-//! here may be outdated a moment later: it routes, it decides nothing.
+//! Shards publish changes. Services look up regions by group or key, and read their lease cells and
+//! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use crate::lease::{Lease, LeaseCell};
 use crate::timeline::Timeline;
 use crate::traffic::Traffic;
 
-/// What is known of one group that lives here.
+/// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionView {
-    /// The peer that lives here.
+    /// The local peer.
     pub peer: PeerId,
-    /// The region as applied here; `None` while the peer waits for its first snapshot.
+    /// The region's locally applied state; `None` while the peer waits for its first snapshot.
     pub state: Option<Arc<RegionState>>,
     /// The leader, if known here.
     pub leader: Option<PeerId>,
-    /// The term this is about.
+    /// The term that this view refers to.
     pub term: Term,
-    /// Whether the leader is the peer that lives here.
+    /// Whether the local peer is the leader.
     pub leads: bool,
 }
 
-/// One group that lives here.
+/// The directory's entry for one local Raft group.
 #[derive(Debug)]
 pub struct RegionEntry {
     group: GroupId,
@@ -42,34 +42,35 @@ pub struct RegionEntry {
 }
 
 impl RegionEntry {
-    /// The group.
+    /// Returns the group's id.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Where its lease is published.
+    /// Returns the cell in which the group's lease is published.
     pub fn lease(&self) -> &LeaseCell {
         &self.lease
     }
 
-    /// What is read and written of it here.
+    /// Returns the region's read and write counters on this node.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// Looks at what its state machine keeps in the region's state; that is nothing before the first state.
+    /// Calls `look` with the state machine's part of the region state. The slice is empty until the
+    /// first state is published.
     pub fn machine<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
         let view = self.view.load();
         look(view.state.as_ref().map_or(&[], |state| &state.machine))
     }
 
-    /// What is known of it now.
+    /// Returns the group's current view.
     pub fn view(&self) -> Arc<RegionView> {
         self.view.load_full()
     }
 }
 
-/// All groups that live here.
+/// The index of all local Raft groups.
 #[derive(Debug, Default)]
 pub struct Directory {
     tables: RwLock<Tables>,
@@ -80,23 +81,23 @@ pub struct Directory {
 #[derive(Debug, Default)]
 struct Tables {
     by_group: BTreeMap<GroupId, Arc<RegionEntry>>,
-    /// By first key. While a region is replaced by another one that holds its keys, both may
-    /// stand here for a moment, hence the group in the key.
+    /// Entries by start key. The key includes the group id because a region and the one that
+    /// replaces it may briefly both be present.
     by_start: BTreeMap<(Bytes, GroupId), Arc<RegionEntry>>,
 }
 
 impl Directory {
-    /// The last events of the groups.
+    /// Returns the groups' recent events.
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
     }
 
-    /// A group by its id.
+    /// Looks up a group by its id.
     pub fn group(&self, group: GroupId) -> Option<Arc<RegionEntry>> {
         self.tables.read().by_group.get(&group).cloned()
     }
 
-    /// The region that holds a routing key.
+    /// Returns the region that contains a routing key.
     pub fn find(&self, key: &[u8]) -> Option<Arc<RegionEntry>> {
         let tables = self.tables.read();
         let upto = (Bytes::copy_from_slice(key), GroupId(u64::MAX));
@@ -112,24 +113,25 @@ impl Directory {
             .cloned()
     }
 
-    /// All groups, by id.
+    /// Returns all groups, ordered by id.
     pub fn all(&self) -> Vec<Arc<RegionEntry>> {
         self.tables.read().by_group.values().cloned().collect()
     }
 
-    /// How many of the groups are led from here.
+    /// Returns the number of groups that this node leads.
     pub fn leaders(&self) -> usize {
         let tables = self.tables.read();
         let leads = |entry: &&Arc<RegionEntry>| entry.view.load().leads;
         tables.by_group.values().filter(leads).count()
     }
 
-    /// Hears of every change from now on. Leases and the states of machines change unheard.
+    /// Subscribes to future changes. Updates of leases and of state machine state send no
+    /// notification.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// A region other than this one that holds some of its keys.
+    /// Returns another region whose range overlaps that of `region`, if there is one.
     pub(crate) fn overlapping(&self, region: &Region) -> Option<GroupId> {
         let tables = self.tables.read();
         let others = tables.by_start.values().filter(|entry| {
@@ -140,7 +142,7 @@ impl Directory {
         others.map(|entry| entry.group).next()
     }
 
-    /// Takes note of what a shard tells.
+    /// Applies a change that a shard has published.
     pub fn apply(&self, change: &RegionChange) {
         match change {
             RegionChange::Region { peer, state } => self.put_region(*peer, state),
@@ -169,15 +171,15 @@ impl Directory {
         self.changes.send_replace(());
     }
 
-    /// Ends the lease of a group: later reads ask its shard.
+    /// Revokes a group's lease, so that later reads go through its shard.
     pub fn void_lease(&self, group: GroupId) {
         if let Some(entry) = self.group(group) {
             entry.lease.publish(None);
         }
     }
 
-    /// Fills or extends a lease with the region as it stands here. Whether reads were served in it since it
-    /// was extended last.
+    /// Grants or extends a lease for the region as it is published here. Returns whether reads were
+    /// served under the lease since its last extension.
     pub fn grant_lease(&self, lease: &Granted) -> bool {
         let Some(entry) = self.group(lease.group) else {
             return false;

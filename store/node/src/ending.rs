@@ -1,7 +1,7 @@
-//! The end of a process: at once, with its last lines written if that is possible.
+//! Immediate process exit, with a best-effort flush of the last log lines.
 //!
-//! A process is alive or dead, never half alive: a panic in any thread or task ends it, also where a
-//! runtime would catch the panic and go on without the task.
+//! A process never runs with a failed component. A panic in any thread or task terminates it, even
+//! where a runtime would catch the panic and continue without the task.
 
 use std::any::Any;
 use std::io::Write;
@@ -12,39 +12,39 @@ use std::time::Duration;
 use crate::failure::Failure;
 use crate::logging;
 
-/// How long last lines may take: a reader may be asleep.
+/// Timeout for writing the last log lines, in case their reader is blocked.
 pub(crate) const LAST_LINES_TIME_MAX: Duration = Duration::from_millis(300);
 
-/// Ends the process now, without a further write to its data and without destructors.
+/// Exits immediately, without further writes to the data directory and without running destructors.
 pub fn end_process(code: u8) -> ! {
     logging::flush(LAST_LINES_TIME_MAX);
-    // SAFETY: ends the process; nothing is left to be violated.
+    // SAFETY: `_exit` terminates the process, so no later code can observe a broken invariant.
     unsafe { libc::_exit(i32::from(code)) }
 }
 
-/// Writes a sentence to standard error, if that takes it soon.
+/// Writes a message to standard error, and gives up if the write blocks for too long.
 pub(crate) fn say(sentence: String) {
     let (done, written) = sync_channel(1);
     let write = move || {
-        // There is no other place to tell.
+        // There is nowhere else to report a failed write.
         let _ = writeln!(std::io::stderr(), "{sentence}");
-        // The one that waits may have given up.
+        // The caller may have timed out.
         let _ = done.try_send(());
     };
     if std::thread::Builder::new().spawn(write).is_ok() {
-        // The end must not wait for a reader that is asleep.
+        // A blocked reader must not delay the exit.
         let _ = written.recv_timeout(LAST_LINES_TIME_MAX);
     }
 }
 
-/// From now on a panic in any thread or task ends the process within a second, with the exit code
-/// of [`Failure::Bug`].
+/// Installs a panic hook. A panic in any thread or task then terminates the process within a
+/// second, with the exit code of [`Failure::Bug`].
 pub fn end_process_on_panic() {
     std::panic::set_hook(Box::new(on_panic));
 }
 
 fn on_panic(info: &PanicHookInfo<'_>) {
-    // Should anything below block, be it a lock that this very thread holds, the alarm ends it.
+    // The alarm terminates the process if the code below blocks, even on a lock this thread holds.
     // SAFETY: the handler only calls `_exit`, which is async-signal-safe.
     unsafe {
         libc::signal(libc::SIGALRM, on_alarm as *const () as libc::sighandler_t);
@@ -89,12 +89,12 @@ mod tests {
     use super::*;
     use crate::logging::{LogFormat, LogLevel};
 
-    /// Says in the environment that this process is the one to end, and where it panics.
+    /// The environment variable that marks the child process and selects where it panics.
     const TRIAL: &str = "TINYKV_TRIAL_OF_PANIC";
-    /// The contract says a second; the machine may be busy.
+    /// The guarantee is one second, but the machine may be busy.
     const LIMIT: Duration = Duration::from_secs(10);
 
-    /// Does nothing unless it is run by the tests below, in a process of its own.
+    /// Does nothing unless the test below runs it in a child process.
     #[test]
     fn panics_if_told_to() {
         let Ok(place) = std::env::var(TRIAL) else {
@@ -102,7 +102,7 @@ mod tests {
         };
         logging::start(LogLevel::Info, LogFormat::Json, None).expect("standard error");
         end_process_on_panic();
-        // More than any pipe holds.
+        // Write more than any pipe can buffer.
         for line in 0..4096 {
             tracing::info!(line, "{}", "x".repeat(64));
         }
@@ -112,7 +112,7 @@ mod tests {
             _ => drop(std::thread::Builder::new().spawn(|| panic!("in a thread"))),
         }
         let (_open, never) = sync_channel::<()>(0);
-        // The process ends long before.
+        // The process exits long before this timeout.
         let _ = never.recv_timeout(LIMIT);
     }
 
@@ -140,7 +140,7 @@ mod tests {
             let mut closed = start(place);
             drop(closed.stderr.take());
             let mut asleep = start(place);
-            // Nobody reads from its pipe, which stays open.
+            // The second child's pipe stays open but is never read.
             for child in [&mut closed, &mut asleep] {
                 assert_eq!(child.wait().expect("ends").code(), Some(70), "{place}");
             }

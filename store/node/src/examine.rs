@@ -1,4 +1,4 @@
-//! `tinykv.explain.Process`: a process tells operators about itself.
+//! The `tinykv.explain.Process` service, which reports a process's state to operators.
 
 use clap::ValueEnum;
 use tinykv_proto::explain::process_server::Process;
@@ -35,7 +35,7 @@ impl<S: StateMachine> Process for NodeHandle<S> {
                 .map(|it| format!("{it:?}").to_lowercase())
                 .unwrap_or_default(),
             sync_p99_us: self.latencies().sync_p99().as_micros() as u64,
-            // Counting them takes one.
+            // Counting needs a descriptor itself, so a failure is reported as the limit.
             open_files: open_files
                 .await
                 .ok()

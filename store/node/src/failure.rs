@@ -1,10 +1,10 @@
-//! How a process ends when it cannot go on: one sentence on standard error and a documented code.
+//! Fatal failures. Each is reported as one sentence on standard error and a documented exit code.
 
 use std::fmt;
 
 use thiserror::Error;
 
-/// Why a process stops. The message is one sentence that names the thing at fault.
+/// The reason a process stops. The message is one sentence that names the cause.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Failure {
     /// A flag, environment variable, configuration key or address is wrong. Exit code 2.
@@ -16,10 +16,10 @@ pub enum Failure {
     /// The operating system could not make written data durable (D4). Exit code 74.
     #[error("{0}")]
     FailedSync(String),
-    /// A mistake in the program, found by an assertion: a panic. Exit code 70.
+    /// A bug in the program, detected as a panic or failed assertion. Exit code 70.
     #[error("{0}")]
     Bug(String),
-    /// Anything else that keeps the process from working. Exit code 1.
+    /// Any other failure that prevents the process from working. Exit code 1.
     #[error("{0}")]
     Other(String),
 }
@@ -28,22 +28,22 @@ impl Failure {
     /// The exit code after a panic.
     pub const BUG: u8 = 70;
 
-    /// A [`Failure::Configuration`] with this sentence.
+    /// Creates a [`Failure::Configuration`] with the given message.
     pub fn configuration(sentence: impl fmt::Display) -> Failure {
         Failure::Configuration(sentence.to_string())
     }
 
-    /// A [`Failure::Storage`] with this sentence.
+    /// Creates a [`Failure::Storage`] with the given message.
     pub fn storage(sentence: impl fmt::Display) -> Failure {
         Failure::Storage(sentence.to_string())
     }
 
-    /// A [`Failure::Other`] with this sentence.
+    /// Creates a [`Failure::Other`] with the given message.
     pub fn other(sentence: impl fmt::Display) -> Failure {
         Failure::Other(sentence.to_string())
     }
 
-    /// The exit code of the process, as documented for operators and service managers.
+    /// Returns the process's exit code, as documented for operators and service managers.
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::Configuration(_) => 2,

@@ -1,4 +1,4 @@
-//! What the threads do about errors of the storage that end the process.
+//! Handling of storage errors that terminate the process.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::identity::leave_marker;
 use crate::spawn::Fatal;
 
-/// Knows how to end the process over its storage. Cheap to clone.
+/// A handle for terminating the process after a storage error. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct FatalErrors {
     env: Arc<dyn Env>,
@@ -31,7 +31,8 @@ impl FatalErrors {
         }
     }
 
-    /// Written data could not be made durable: leave the marker, say so, end. Never retried (D4).
+    /// Writes the failed-fsync marker and terminates the process. A failed sync is never retried
+    /// (D4).
     pub(crate) fn failed_sync(&self, sentence: &str) {
         if let Err(error) = leave_marker(self.env.as_ref(), &self.data_dir, sentence) {
             tracing::error!("cannot leave a marker: {error}");
@@ -39,12 +40,13 @@ impl FatalErrors {
         self.fatal.report(Failure::FailedSync(sentence.to_owned()));
     }
 
-    /// The storage cannot be used any more for another reason.
+    /// Terminates the process because its storage is unusable for a reason other than a failed
+    /// sync.
     pub(crate) fn storage(&self, sentence: &str) {
         self.fatal.report(Failure::storage(sentence));
     }
 
-    /// Ends the process over an error of the engine.
+    /// Terminates the process because of an engine error.
     pub(crate) fn stop(&self, error: &EngineError) {
         match error.kind() {
             ErrorKind::Failed => self.failed_sync(&error.to_string()),
@@ -52,8 +54,8 @@ impl FatalErrors {
         }
     }
 
-    /// Ends the process if the error is one after which the engine does nothing more; says
-    /// whether it is. An engine that was closed is on its way down already.
+    /// Returns whether the engine has stopped permanently. A failed engine terminates the process;
+    /// a closed engine means that shutdown is already in progress.
     pub(crate) fn is_final(&self, error: &EngineError) -> bool {
         match error.kind() {
             ErrorKind::Failed => {
@@ -66,21 +68,22 @@ impl FatalErrors {
     }
 }
 
-/// How long a thread waits before it reads again.
+/// Delay before a failed read is retried.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Whether an error comes from a lack of descriptors, memory or space. It says nothing about the
-/// data, so no replica is damaged by it, however long it lasts.
+/// Returns whether an error is due to a lack of descriptors, memory or disk space. Such an error
+/// says nothing about the data, so it never marks a replica as damaged, however long it lasts.
 pub fn will_pass(error: &EngineError) -> bool {
     cause(error).is_some_and(is_shortage)
 }
 
-/// Whether disk or quota is full.
+/// Returns whether an error is due to a full disk or an exhausted quota.
 pub(crate) fn is_disk_full(error: &EngineError) -> bool {
     cause(error).is_some_and(|error| classify(error) == ErrorClass::NoSpace)
 }
 
-/// Waits if a read failed for a shortage, so that it can be tried again ([`tinykv_replica::Retry`]).
+/// Pauses and returns `true` if a read failed for lack of resources, so that the caller can retry
+/// it ([`tinykv_replica::Retry`]).
 pub(crate) fn wait_for_shortage(error: &LsmError, failures: u32) -> bool {
     let LsmError::Io { source } = error else {
         return false;
@@ -89,7 +92,7 @@ pub(crate) fn wait_for_shortage(error: &LsmError, failures: u32) -> bool {
         return false;
     }
     if failures == 0 {
-        tracing::warn!("a read waits for what the machine lacks: {source}");
+        tracing::warn!("a read is waiting for system resources: {source}");
     }
     std::thread::park_timeout(PAUSE);
     true

@@ -1,20 +1,20 @@
-//! Which applied indexes became durable: what the shards have to know to cut logs and to destroy peers.
+//! Tracks which applied indexes are durable. Shards need this to truncate logs and destroy peers.
 
 use std::collections::BTreeMap;
 
 use tinykv_lsm::{Lsm, OriginId};
 use tinykv_raft::{GroupId, LogIndex};
 
-/// Tells each flushed index once.
+/// A tracker that reports each flushed index once.
 #[derive(Debug, Default)]
 pub struct FlushedIndexes {
     told: BTreeMap<OriginId, u64>,
-    /// Changes of the tree before it was last looked at.
+    /// The tree's change count at the last call of `take_news`.
     seen: Option<u64>,
 }
 
 impl FlushedIndexes {
-    /// The groups that are flushed further than the last call said.
+    /// Returns the groups whose flushed index has advanced since the last call.
     pub fn take_news(&mut self, lsm: &Lsm) -> BTreeMap<GroupId, LogIndex> {
         let changes = lsm.changes().count();
         if self.seen.replace(changes) == Some(changes) {
@@ -29,7 +29,8 @@ impl FlushedIndexes {
         news
     }
 
-    /// The changes that the last call knew of: without others the next one finds nothing.
+    /// Returns the tree's change count at the last call of `take_news`. The next call returns
+    /// nothing unless that count has changed.
     pub(crate) fn seen(&self) -> Option<u64> {
         self.seen
     }

@@ -1,4 +1,4 @@
-//! What services do with a node.
+//! The interface through which services use a node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,43 +25,43 @@ use crate::slowness::Latencies;
 use crate::throttle::{Throttle, Verdict};
 use crate::transport::{Transport, Unreachable};
 
-/// What a refused asker is told to wait when a shard has too many requests.
+/// The retry delay suggested to a caller when a shard has too many requests.
 const INBOX_WAIT: Duration = Duration::from_millis(20);
-/// What an entry carries besides its command, at most, in a record of the log.
+/// Maximum size of an entry's log record in addition to its command, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
-/// Whom a request is for.
+/// The destination and deadlines of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The group.
+    /// The Raft group that handles the request.
     pub group: GroupId,
-    /// The peer the asker means, if it says.
+    /// The peer that the caller addresses, if it names one.
     pub peer: Option<PeerId>,
-    /// The term in which a command is valid, if the asker says.
+    /// The term in which the command is valid, if the caller restricts it to one.
     pub term: Option<Term>,
-    /// On the node's clock ([`NodeHandle::now`]): not proposed at or after it.
+    /// The command is not proposed at or after this time on the node's clock ([`NodeHandle::now`]).
     pub deadline: Duration,
-    /// Answered by then; see [`Proposal::answer_by`].
+    /// The latest time at which the request is answered; see [`Proposal::answer_by`].
     pub answer_by: Duration,
 }
 
-/// Figures of a node for metrics and heartbeats.
+/// A node's statistics, for metrics and heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeFigures {
-    /// Bytes that wait for the log's thread.
+    /// Bytes queued for the log thread.
     pub log_queue_bytes: usize,
     /// Raft messages dropped because a shard's inbox was full.
     pub inbox_dropped: u64,
     /// Raft messages dropped because the queue to a store was full.
     pub transport_dropped: u64,
-    /// Raft messages sent, those included that were dropped or lost.
+    /// Raft messages sent, including those that were dropped or lost.
     pub transport_sent: u64,
-    /// Groups that sleep.
+    /// Number of hibernating groups.
     pub hibernating: usize,
 }
 
-/// A running node as its services see it. Cheap to clone; valid after the node's end, when
-/// everything is refused.
+/// A handle through which services use a running node. Cheap to clone. It stays valid after the
+/// node has stopped, and then rejects all requests.
 pub struct NodeHandle<S: StateMachine> {
     pub(crate) inner: Arc<Inner<S>>,
 }
@@ -91,70 +91,73 @@ impl<S: StateMachine> Clone for NodeHandle<S> {
 }
 
 impl<S: StateMachine> NodeHandle<S> {
-    /// Who this process is.
+    /// Returns the identity of this process.
     pub fn identity(&self) -> Identity {
         self.inner.identity
     }
 
-    /// The monotonic clock by which leases, deadlines and the cores go.
+    /// Returns the time on the monotonic clock that leases, deadlines and the cores use.
     pub fn now(&self) -> Duration {
         self.inner.env.now()
     }
 
-    /// The regions that live here.
+    /// Returns the directory of local regions.
     pub fn directory(&self) -> &Directory {
         &self.inner.directory
     }
 
-    /// The engine, to take snapshots of.
+    /// Returns the storage engine, for taking snapshots.
     pub fn lsm(&self) -> &Lsm {
         &self.inner.lsm
     }
 
-    /// Threads for reads that wait for the disk.
+    /// Returns the thread pool for reads that block on the disk.
     pub fn pool(&self) -> &Pool {
         &self.inner.pool
     }
 
-    /// What the replicas here were summed up to, for checks.
+    /// Returns the results of the local replicas' consistency checks.
     pub fn checksums(&self) -> &Checksums {
         &self.inner.checksums
     }
 
-    /// What those who wait for commands and syncs see.
+    /// Returns the latency histograms of commands and log syncs.
     pub fn latencies(&self) -> &Latencies {
         &self.inner.metrics.latencies
     }
 
-    /// Whether the disk is nearly full, so that writes which need space should be refused (D8).
+    /// Returns whether the disk is nearly full, so that writes that need space should be rejected
+    /// (D8).
     pub fn disk_is_low(&self) -> bool {
         self.inner.throttle.disk_is_low()
     }
 
-    /// Whether there has been no room for writes for a while. Then this process leads only what no other
-    /// one can lead.
+    /// Returns whether there has been no space for writes for some time. The process then leads
+    /// only the groups that no other process can lead.
     pub fn is_out_of_space(&self) -> bool {
         self.inner.throttle.is_out_of_space()
     }
 
-    /// Returns why the engine's flushes or compactions fail at present. They are retried.
+    /// Returns the error with which flushes or compactions currently fail, if any. They are
+    /// retried.
     pub fn maintenance_failure(&self) -> Option<String> {
         self.inner.throttle.maintenance_failure()
     }
 
-    /// Whether there has been no room for so long that other processes lead by now what they can lead.
-    /// Before that a write that is refused here may succeed a moment later elsewhere.
+    /// Returns whether the lack of space has lasted long enough for other processes to take over
+    /// the leaderships they can. Until then, a write rejected here may succeed elsewhere a moment
+    /// later.
     pub fn shortage_lasts(&self) -> bool {
         self.inner.throttle.shortage_lasts()
     }
 
-    /// The longest command ([`Command::len`]) the log can hold, in bytes.
+    /// Returns the maximum command size ([`Command::len`]) that the log can hold, in bytes.
     pub fn command_bytes_max(&self) -> usize {
         self.inner.record_bytes_max - RECORD_OVERHEAD
     }
 
-    /// Proposes a command and waits for its outcome. Dropping the future does not take the
-    /// command back.
+    /// Proposes a command and waits for its outcome. Dropping the future does not cancel the
+    /// command.
     pub async fn propose(&self, target: Target, command: Command) -> Outcome<S::Reply> {
         if command.len() > self.command_bytes_max() {
             return Outcome::DefinitelyNot(Refusal::Malformed {
@@ -188,8 +191,9 @@ impl<S: StateMachine> NodeHandle<S> {
         outcome
     }
 
-    /// Waits until a read outside the lease may be served (ReadIndex). On success take a snapshot
-    /// of [`NodeHandle::lsm`], then check epoch and range against the directory.
+    /// Waits until a read may be served without a lease (ReadIndex). On success, the caller must
+    /// take a snapshot of [`NodeHandle::lsm`], then check the epoch and range against the
+    /// directory.
     pub async fn read(&self, target: Target, epoch: Option<RegionEpoch>) -> Outcome<S::Reply> {
         let request = |waiter| {
             Event::Read(ReadRequest {
@@ -203,8 +207,8 @@ impl<S: StateMachine> NodeHandle<S> {
         self.ask(target.group, request).await
     }
 
-    /// Asks a leader for a change of membership, a transfer of leadership or a command of the
-    /// driver, and waits for the outcome.
+    /// Submits a membership change, a leadership transfer or a command of the driver to a group's
+    /// leader, and waits for the outcome.
     pub async fn admin(
         &self,
         group: GroupId,
@@ -222,7 +226,8 @@ impl<S: StateMachine> NodeHandle<S> {
         self.ask(group, request).await
     }
 
-    /// Brings a peer of a new group to life here (bootstrap). It is in the directory once it is.
+    /// Creates the local peer of a new group (bootstrap). It appears in the directory once its
+    /// shard has created it.
     pub fn create(&self, birth: Birth) {
         let group = birth.state.region.id;
         self.inner
@@ -231,20 +236,21 @@ impl<S: StateMachine> NodeHandle<S> {
             .push_notice(Event::Create(birth));
     }
 
-    /// Has a peer destroyed that does not belong to its group any more; a younger one stays.
+    /// Requests the destruction of a peer that was removed from its group. A newer peer of the same
+    /// group is not affected.
     pub fn destroy(&self, group: GroupId, peer: PeerId) {
         let destroy = Event::Destroy { group, peer };
         self.inner.shards.of(group).push_notice(destroy);
     }
 
-    /// Ids of peers from this one on were given out after this process began: who has one never lived
-    /// here before. After damage of the log no other newcomer is trusted (D6).
+    /// Declares that peer ids from `first` on were allocated after this process started, so those
+    /// peers have never existed here. After log damage, no other new peer is trusted (D6).
     pub fn new_peers_from(&self, first: PeerId) {
         self.inner.shards.broadcast(|| Event::NewPeersFrom(first));
     }
 
-    /// Dead peers of groups above this one, of which only their tombstones are left: the first few,
-    /// ascending.
+    /// Returns up to `count_max` tombstones of destroyed peers whose group id is greater than
+    /// `above`, in ascending order.
     pub async fn tombstones(&self, above: GroupId, count_max: usize) -> Vec<(GroupId, PeerId)> {
         let mut all = Vec::new();
         for inbox in self.inner.shards.all() {
@@ -259,13 +265,15 @@ impl<S: StateMachine> NodeHandle<S> {
         all
     }
 
-    /// Nothing can ask for this dead peer any more, as placement says: its tombstone may go.
+    /// Drops a destroyed peer's tombstone. Call this once placement confirms that nothing can
+    /// address the peer again.
     pub fn forget_tombstone(&self, group: GroupId, peer: PeerId) {
         let forget = Event::ForgetTombstone { group, peer };
         self.inner.shards.of(group).push_notice(forget);
     }
 
-    /// Returns for how long the disk has been stalled, if it is. The process then leads only where no other can.
+    /// Returns how long the disk has been stalled, or `None` if it is not. A stalled process leads
+    /// only the groups that no other process can lead.
     pub fn stalled_for(&self) -> Option<Duration> {
         let (now, shards) = (self.inner.env.now(), self.inner.shards.health());
         shards
@@ -274,7 +282,7 @@ impl<S: StateMachine> NodeHandle<S> {
             .max()
     }
 
-    /// The peers that live here and the epochs they are at; `None` after the node's end.
+    /// Returns a digest of the local peers and their epochs, or `None` after the node has stopped.
     pub async fn presence(&self) -> Option<Presence> {
         let mut all = Presence::default();
         for inbox in self.inner.shards.all() {
@@ -284,31 +292,31 @@ impl<S: StateMachine> NodeHandle<S> {
         Some(all)
     }
 
-    /// Whether the stream of messages to a store is up right now, as far as this side knows: a store
-    /// that just died is not worth being named as a leader. True for this store itself.
+    /// Returns whether the message stream to a store is up, as far as this side knows. Callers use
+    /// it to avoid naming a dead store as the leader. Always `true` for this store.
     pub fn is_connected(&self, store: StoreId) -> bool {
         self.inner.transport.is_connected(store)
     }
 
-    /// Stores that peers here have something to say to and that cannot be reached.
+    /// Returns the stores that local peers have messages for but cannot reach.
     pub fn unreachable(&self) -> Vec<Unreachable> {
         self.inner.transport.unreachable()
     }
 
-    /// How many groups sleep here: they cost neither ticks nor messages. Hears of every change.
+    /// Subscribes to the number of hibernating groups, which need neither ticks nor messages.
     pub fn hibernating(&self) -> watch::Receiver<usize> {
         self.inner.hibernating.subscribe()
     }
 
-    /// A picture of one group; `None` if it does not live here.
+    /// Returns the status of a group, or `None` if it has no peer here.
     pub async fn status(&self, group: GroupId) -> Option<GroupStatus> {
         let inbox = self.inner.shards.of(group);
         let answer = inbox.query(move |shard| shard.status(group));
         answer.await.ok().flatten()
     }
 
-    /// Pictures of these groups, of those that live here. Each shard is asked once, so many groups
-    /// cost it hardly more wake-ups than one.
+    /// Returns the statuses of the given groups, skipping those without a local peer. Each shard is
+    /// queried once, regardless of the number of groups.
     pub async fn statuses_of(&self, groups: &[GroupId]) -> BTreeMap<GroupId, GroupStatus> {
         let shards = &self.inner.shards;
         let mut asked: BTreeMap<usize, Vec<GroupId>> = BTreeMap::new();
@@ -327,7 +335,7 @@ impl<S: StateMachine> NodeHandle<S> {
         pictures
     }
 
-    /// Pictures of all groups, by id.
+    /// Returns the statuses of all groups, ordered by id.
     pub async fn statuses(&self) -> Vec<(GroupId, GroupStatus)> {
         let mut all = Vec::new();
         for inbox in self.inner.shards.all() {
@@ -342,8 +350,8 @@ impl<S: StateMachine> NodeHandle<S> {
         all
     }
 
-    /// Asks the shard of a group anything, for instance about its state machine; `None` after the
-    /// node's end. The question runs on the shard's thread and must be short.
+    /// Runs `question` on a group's shard, for example to inspect its state machine. The closure
+    /// runs on the shard's thread and must be quick. Returns `None` after the node has stopped.
     pub async fn query<T: Send + 'static>(
         &self,
         group: GroupId,
@@ -352,7 +360,7 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.shards.of(group).query(question).await.ok()
     }
 
-    /// Figures for metrics.
+    /// Returns the node's statistics.
     pub fn figures(&self) -> NodeFigures {
         let inboxes = self.inner.shards.all();
         NodeFigures {
@@ -368,7 +376,7 @@ impl<S: StateMachine> NodeHandle<S> {
         &self.inner.metrics
     }
 
-    /// Sends one request to the group's shard and waits; it is always answered.
+    /// Sends a request to the group's shard and waits for the outcome. Every request gets one.
     async fn ask(
         &self,
         group: GroupId,

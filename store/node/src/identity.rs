@@ -1,15 +1,14 @@
-//! Whose data a directory holds (D9).
+//! The identity of a data directory (D9).
 //!
-//! The file `IDENTITY` in the data directory says to which cluster the directory belongs, which
-//! member lives in it, under which random incarnation it was first set up and how often it was
-//! started. Every start raises the start number and makes it durable before anything else is
-//! done, so that an old copy of a disk that comes back shows a number the cluster has already
-//! seen, and a wiped one another incarnation. Two copies that are both started are told apart by the
-//! [`Starts`] that each has seen. The file is replaced whole: written under another name, synced,
-//! renamed, directory synced.
+//! The file `IDENTITY` records the directory's cluster, its member, the random incarnation chosen
+//! when it was set up, and its number of starts. Every start increments the start number and
+//! persists it before doing anything else. An old copy of a disk therefore presents a start number
+//! that the cluster has already seen, and a wiped disk presents a different incarnation. Two copies
+//! that have both been started are distinguished by the [`Starts`] that each has recorded. The file
+//! is replaced atomically: write under another name, sync, rename, sync the directory.
 //!
-//! The directory also holds the lock of the process, the marker a failed fsync leaves behind
-//! (D4) and, in folders of their own, what engine and snapshots keep.
+//! The directory also holds the process's lock file, the marker left by a failed fsync (D4), and
+//! subdirectories for the engine and for snapshots.
 
 mod record;
 mod starts;
@@ -30,13 +29,13 @@ use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
 use record::Content;
 
 const IDENTITY: &str = "IDENTITY";
-/// Added to the name of a file that is to replace another one.
+/// Suffix of the temporary file that atomically replaces another file.
 const NEW: &str = ".new";
 const MARKER: &str = "FSYNC-FAILED";
 const ENGINE: &str = "engine";
 const SNAPSHOTS: &str = "snapshots";
 
-/// What kind of process owns a data directory.
+/// The kind of process that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -55,7 +54,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// Who this process is, durable in its data directory.
+/// The identity of a process, persisted in its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -65,21 +64,21 @@ pub struct Identity {
     pub cluster_id: u64,
     /// The store id, or the id of the placement member. Never 0.
     pub member_id: u64,
-    /// Drawn at random when the directory was set up.
+    /// A random number chosen when the directory was set up.
     pub incarnation: u64,
-    /// 1 at the first start, raised at each further one.
+    /// The number of starts on this directory, beginning at 1.
     pub start_number: u64,
 }
 
-/// The file's contents: the identity and what tells a reader whether it may trust it.
+/// The contents of `IDENTITY`: the identity and the metadata needed to validate it.
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    /// The cluster version that a program must know to be started on the directory.
+    /// The cluster version that a program must support to start on the directory.
     format: u32,
-    /// The cluster version in force, as far as the last process here knew.
+    /// The active cluster version, as last known to a process on this directory.
     #[serde(default = "first_version")]
     cluster_version: u32,
-    /// The starts that tell copies of the directory apart.
+    /// The start history, which distinguishes copies of the directory.
     #[serde(default)]
     starts: Starts,
     identity: serde_json::Value,
@@ -102,7 +101,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if it is not there, locks it, and, if it was set up before, raises
+    /// Creates the directory if necessary and locks it. If it already has an identity, increments
     /// and syncs its start number.
     ///
     /// # Errors
@@ -141,13 +140,14 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Who lives here; `None` until [`DataDir::establish`] was called once in its life.
+    /// Returns the directory's identity, or `None` if [`DataDir::establish`] has never been called
+    /// on it.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
-    /// What the marker of a failed fsync says, if an earlier process left one (D4). Its replicas
-    /// must be treated as damaged.
+    /// Returns the text of the failed-fsync marker, if an earlier process left one (D4). That
+    /// process's replicas must be treated as damaged.
     pub fn failed_sync_marker(&self) -> Option<&str> {
         self.marker.as_deref()
     }
@@ -173,32 +173,33 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// What changes in the file `IDENTITY` while the directory is in use.
+    /// Returns the part of `IDENTITY` that changes while the directory is in use.
     pub fn record(&self) -> Arc<IdentityRecord> {
         Arc::clone(&self.record)
     }
 
-    /// The directory itself.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where the engine keeps its files.
+    /// Returns the path of the engine's subdirectory.
     pub fn engine_dir(&self) -> PathBuf {
         self.path.join(ENGINE)
     }
 
-    /// Where snapshot files under construction lie; emptied at every start.
+    /// Returns the path of the subdirectory for incoming snapshots, which is cleaned at every
+    /// start.
     pub fn snapshot_dir(&self) -> PathBuf {
         self.path.join(SNAPSHOTS)
     }
 
-    /// Where the files of this directory live.
+    /// Returns the environment through which the directory's files are accessed.
     pub fn env(&self) -> &Arc<dyn Env> {
         &self.env
     }
 
-    /// Forgets the marker, once what it stands for is recorded elsewhere.
+    /// Removes the failed-fsync marker. Call this only after the damage is recorded elsewhere.
     pub(crate) fn remove_marker(&self) -> io::Result<()> {
         self.env.remove_file(&self.path.join(MARKER))?;
         self.env.sync_dir(&self.path)
@@ -213,8 +214,8 @@ impl DataDir {
     }
 }
 
-/// Leaves a note for the next start that an fsync failed (D4). Best effort: the process ends
-/// anyway, and the disk has just shown that it cannot be trusted.
+/// Writes a marker so that the next start knows an fsync failed (D4). This is best effort: the
+/// process exits anyway, and the disk has just proved unreliable.
 pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Result<()> {
     let marker = data_dir.join(MARKER);
     match env.create(&marker) {
@@ -222,20 +223,21 @@ pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Resul
             file.write_at(sentence.as_bytes(), 0)?;
             file.sync_data()?;
         }
-        // The name counts more than the sentence, and a link takes neither descriptor nor space.
+        // The marker's existence matters more than its text, and a hard link needs neither a
+        // descriptor nor space.
         Err(_) if !env.exists(&marker)? => env.hard_link(&data_dir.join(IDENTITY), &marker)?,
         Err(_) => {}
     }
     env.sync_dir(data_dir)
 }
 
-/// Gives the lock file a second name for a moment: snapshots and checkpoints need links. The name is
-/// one that a crash may leave behind.
+/// Checks that the file system supports hard links, which snapshots and checkpoints need. The
+/// temporary link to the lock file uses a name that is tolerated as a leftover after a crash.
 fn try_link(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     let link = path.join(format!("{IDENTITY}{NEW}"));
     match env.hard_link(&path.join("LOCK"), &link) {
         Err(error) if is_unsupported(&error) => return Err(lacks(path, "hard links", &error)),
-        // Anything else shows, with its reason, when the identity is written.
+        // Other errors are reported with their cause when the identity is written.
         Err(error) => tracing::debug!("cannot try a hard link: {error}"),
         Ok(()) => {
             if let Err(error) = env.remove_file(&link) {
@@ -254,7 +256,7 @@ fn lacks(path: &Path, what: &str, error: &io::Error) -> Failure {
     ))
 }
 
-/// Why a directory cannot be used at all, as one sentence.
+/// Converts an I/O error into a one-sentence failure that says why the directory is unusable.
 fn unusable(path: &Path, error: &io::Error) -> Failure {
     let name = path.display();
     Failure::storage(match error.kind() {
@@ -268,7 +270,7 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
     })
 }
 
-/// Creates a directory and those above it that are missing, each durable in its parent (D2).
+/// Creates a directory and its missing ancestors, and syncs the parent of each (D2).
 pub(crate) fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for ancestor in path.ancestors() {
@@ -331,7 +333,7 @@ fn read_identity(
     Ok(Some((identity, content)))
 }
 
-/// A directory without identity must hold nothing we did not put there ourselves before a crash.
+/// Rejects a directory without an identity if it holds anything but leftovers of a crashed setup.
 fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     let ours = ["LOCK", "IDENTITY.new", "lost+found"];
     let entries = env
@@ -343,7 +345,7 @@ fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     {
         None => Ok(()),
         Some(entry) => Err(Failure::storage(format!(
-            "{} is no TinyKV data directory: it holds `{}` but no identity",
+            "{} is not a TinyKV data directory: it holds `{}` but no identity",
             path.display(),
             entry.name
         ))),
@@ -360,7 +362,7 @@ fn write(env: &dyn Env, path: &Path, identity: &Identity, content: &Content) -> 
     write_checked(env, path, IDENTITY, &serde_json::to_string_pretty(&stored)?)
 }
 
-/// Replaces a file as a whole: new file, sync, rename, directory sync.
+/// Atomically replaces a checksummed file: write a new file, sync, rename, sync the directory.
 pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Result<()> {
     let text = format!("{body}\n{}\n", checksum_line(body));
     let new = dir.join(format!("{name}{NEW}"));
@@ -374,7 +376,7 @@ pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::R
     env.sync_dir(dir)
 }
 
-/// What [`write_checked`] wrote; `None` if there is no such file.
+/// Reads and verifies a file written by [`write_checked`]. Returns `None` if it does not exist.
 pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, Failure> {
     let fail = |error: io::Error| Failure::storage(format!("data directory {error}"));
     let file = dir.join(name);
@@ -392,7 +394,7 @@ pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<Stri
     }
 }
 
-/// What a file is refused with that was changed by something else.
+/// Returns the failure for a file that was corrupted or modified externally.
 pub fn damaged(file: &Path) -> Failure {
     Failure::storage(format!(
         "the file {} is damaged: its checksum is wrong",
@@ -405,7 +407,7 @@ fn checksum_line(body: &str) -> String {
 }
 
 fn read_whole(env: &dyn Env, path: &Path) -> io::Result<Vec<u8>> {
-    /// Far above anything written here; a longer file is not ours.
+    /// Far larger than any file written here, so a longer file is not ours.
     const LEN_MAX: u64 = 64 << 20;
     let file = env.open(path)?;
     let len = file.len()?.min(LEN_MAX);

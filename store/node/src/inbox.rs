@@ -1,12 +1,13 @@
-//! How things reach a shard thread.
+//! The input queue of a shard thread.
 //!
-//! Bounds and what happens at them: Raft messages are counted in bytes and dropped when there are
-//! too many (Raft sends again); requests are counted and refused; notices (durability, fetched
-//! values, finished jobs) answer something the shard itself asked for, so they are bounded by
-//! what it asks, and are never dropped.
+//! Raft messages are limited in bytes and dropped at the limit, since Raft retransmits them.
+//! Requests are limited in number and rejected at the limit. Notices (durability, fetched values,
+//! finished jobs) are never dropped. They respond to the shard's own requests, which bounds their
+//! number.
 //!
-//! Proposals gather while the log syncs for the shard. They could not be durable before the next sync anyway, and
-//! together they take one run, one append to each follower and one sync there.
+//! Proposals are held back while the log syncs for the shard. They could not become durable before
+//! the next sync anyway. As a batch they need only one shard run, and one append and sync per
+//! follower.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,34 +19,34 @@ use tokio::sync::oneshot;
 use crate::transport::message_size;
 use crate::waiters::Reply;
 
-/// Bytes of Raft messages that wait for one shard.
+/// Maximum size of the Raft messages queued for one shard, in bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// Requests that wait for one shard to look at them.
+/// Maximum number of requests queued for one shard.
 const REQUESTS_MAX: usize = 16 << 10;
 
-/// One thing for a shard to look at.
+/// One unit of input for a shard.
 pub(crate) enum Item<S: StateMachine> {
     /// A message or a notice.
     Event(Event),
-    /// Something that is answered.
+    /// A request that expects a reply.
     Request(Event, WaiterId, Reply<S::Reply>),
-    /// A question about the shard's groups.
+    /// A read-only query about the shard's groups.
     Query(Question<S>),
 }
 
-/// Runs on the shard's thread.
+/// A query that runs on the shard's thread.
 pub(crate) type Question<S> = Box<dyn FnOnce(&Shard<S>) + Send>;
 
-/// Why a request was not taken in.
+/// The reason the inbox rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// Too many requests wait.
+    /// Too many requests are queued.
     Full,
-    /// The thread has ended or is about to.
+    /// The shard's thread has stopped or is about to stop.
     Closed,
 }
 
-/// The inbox of one shard: many push, its thread takes.
+/// The inbox of one shard, with many producers and the shard's thread as its only consumer.
 pub(crate) struct Inbox<S: StateMachine> {
     waiting: Mutex<Waiting<S>>,
     wake: Condvar,
@@ -54,7 +55,7 @@ pub(crate) struct Inbox<S: StateMachine> {
 
 struct Waiting<S: StateMachine> {
     items: Vec<Item<S>>,
-    /// The proposals that wait for the end of a sync; `None` while there is none.
+    /// Proposals held back until the current sync finishes; `None` if no sync is in progress.
     gathered: Option<Vec<Item<S>>>,
     message_bytes: usize,
     requests: usize,
@@ -123,35 +124,36 @@ impl<S: StateMachine> Inbox<S> {
         Ok(())
     }
 
-    /// Delivers a notice. After the end of the thread nobody is left to notice.
+    /// Delivers a notice. It is discarded if the shard's thread has stopped.
     pub(crate) fn push_notice(&self, event: Event) {
         self.push(Item::Event(event));
     }
 
-    /// Asks the shard; `None` after its end.
+    /// Queues a query for the shard. The receiver yields an error if the shard has stopped.
     pub(crate) fn query<T: Send + 'static>(
         &self,
         question: impl FnOnce(&Shard<S>) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (answer, receiver) = oneshot::channel();
         self.push(Item::Query(Box::new(move |shard| {
-            // The asker may have stopped waiting; then nobody needs the answer.
+            // The caller may have stopped waiting for the result.
             let _unwanted = answer.send(question(shard));
         })));
         receiver
     }
 
-    /// Keeps proposals back until the next [`Event::Persisted`] or [`Inbox::release`].
+    /// Holds proposals back until the next [`Event::Persisted`] or [`Inbox::release`].
     pub(crate) fn gather(&self) {
         self.waiting.lock().gathered.get_or_insert_default();
     }
 
-    /// Lets the shard take the gathered proposals, so that they are answered although the log is stuck.
+    /// Releases the held proposals to the shard, so that they are answered even if the log is
+    /// stuck.
     pub(crate) fn release(&self) {
         self.waiting.lock().release();
     }
 
-    /// All that waits; after `patience` at most, even if nothing does.
+    /// Takes all queued items. If there are none, waits up to `patience` for one.
     pub(crate) fn take(&self, patience: Duration) -> Vec<Item<S>> {
         let mut waiting = self.waiting.lock();
         if waiting.items.is_empty() && !patience.is_zero() {
@@ -162,7 +164,7 @@ impl<S: StateMachine> Inbox<S> {
         std::mem::take(&mut waiting.items)
     }
 
-    /// Accepts nothing more and returns what still waits.
+    /// Closes the inbox and returns the remaining items.
     pub(crate) fn close(&self) -> Vec<Item<S>> {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
@@ -170,7 +172,7 @@ impl<S: StateMachine> Inbox<S> {
         std::mem::take(&mut waiting.items)
     }
 
-    /// Raft messages dropped so far because the inbox was full.
+    /// Returns the number of Raft messages dropped because the inbox was full.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }

@@ -8,22 +8,22 @@ use tinykv_replica::{Destroy, KeyRange, RegionState, SnapshotHandle};
 
 use crate::transport::snapshot::SnapshotFiles;
 
-/// A received snapshot and what it replaces.
+/// A received snapshot and the ranges that it replaces.
 pub(crate) struct Ingestion<'a> {
     pub(crate) group: GroupId,
     /// The snapshot's last entry.
     pub(crate) snapshot: EntryId,
-    /// The region afterwards.
+    /// The region's state after the snapshot is installed.
     pub(crate) state: &'a RegionState,
-    /// Where the engine keeps it.
+    /// The engine key of the region's state.
     pub(crate) state_key: Bytes,
-    /// Engine ranges of which nothing older stays.
+    /// The engine ranges whose existing data is dropped.
     pub(crate) drop: &'a [KeyRange],
     pub(crate) handle: SnapshotHandle,
 }
 
-/// Takes a snapshot into the engine: drop, tables, region state and applied index in one durable
-/// step (M6). Doing it again after a crash is fine.
+/// Ingests a snapshot into the engine. The range drop, tables, region state and applied index
+/// become durable in one step (M6). It is safe to repeat after a crash.
 pub(crate) fn ingest(
     engine: &Engine,
     files: &SnapshotFiles,
@@ -31,8 +31,8 @@ pub(crate) fn ingest(
 ) -> Result<(), EngineError> {
     let state = ingestion.state.encode();
     let tables = files.complete(ingestion.handle, &ingestion.state_key, &state)?;
-    // The tree stays a prefix of what was applied, for all groups at once: a parent's split must not
-    // be applied again over what its child has become.
+    // Flush first, so that the tree on disk stays a prefix of the applied writes across all groups.
+    // Otherwise a parent's split could be replayed over its child's newer state.
     engine.lsm().flush()?;
     let ingest = Ingest {
         drop: pairs(ingestion.drop),
@@ -42,7 +42,7 @@ pub(crate) fn ingest(
     engine.install(ingestion.group, ingestion.snapshot, &ingest)
 }
 
-/// Drops the data of a dead peer, durably.
+/// Durably drops the data of a destroyed peer.
 pub(crate) fn destroy(
     engine: &Engine,
     destroy: &Destroy,

@@ -1,8 +1,9 @@
-//! What shards have done for them on the pool: reads of log and engine, sums over replicas, snapshots,
-//! destruction.
+//! Jobs that shards run on the pool: log and engine reads, checksums, snapshots, and the
+//! destruction of peers.
 //!
-//! A full disk costs no replica (D8), nor does a lack of descriptors or memory: what cannot be read,
-//! installed or dropped for want of them takes another turn later. Nothing is lost meanwhile, because the log says durably what is to be done.
+//! A lack of disk space (D8), descriptors or memory never damages a replica. A read, installation
+//! or drop that fails for such a reason is retried later. Nothing is lost meanwhile, because the
+//! pending work is recorded durably in the log.
 
 use std::sync::Arc;
 
@@ -25,10 +26,10 @@ use crate::pool::{Pool, Turn};
 use crate::shard_thread::read_error;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
-/// Turns after which an error that is not a lack of space is taken to be lasting.
+/// Number of attempts after which an error other than a lack of resources counts as permanent.
 const TURNS_MAX: u32 = 50;
 
-/// The jobs of one shard; what they find goes to its inbox.
+/// The job launcher of one shard. Results are delivered to the shard's inbox.
 pub(crate) struct Jobs<S: StateMachine> {
     pub(crate) pool: Pool,
     pub(crate) engine: Engine,
@@ -49,7 +50,7 @@ impl<S: StateMachine> Jobs<S> {
             let entries = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
             let entries = match entries {
                 Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => return Turn::Again,
-                // Cut meanwhile: the asker sends a snapshot instead.
+                // The log was truncated meanwhile, so the replica sends a snapshot instead.
                 Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
                 other => other.map_err(read_error),
             };
@@ -76,12 +77,12 @@ impl<S: StateMachine> Jobs<S> {
         }));
     }
 
-    /// Reads blocks into the cache. The pool being busy is no reason to wait: it is a hint.
+    /// Prefetches blocks into the cache. This is only a hint, so it is skipped if the pool is busy.
     pub(crate) fn prefetch(&self, keys: Vec<Bytes>) {
         let snapshot = self.engine.lsm().snapshot();
         self.pool.push_hint(Box::new(move || {
             if let Err(error) = snapshot.multi_get(&keys) {
-                tracing::debug!("a read ahead of need failed: {error}");
+                tracing::debug!("a prefetch failed: {error}");
             }
         }));
     }
@@ -100,7 +101,8 @@ impl<S: StateMachine> Jobs<S> {
         });
     }
 
-    /// Sums a replica up, as the engine is now; turn by turn, so that others get to the disk.
+    /// Computes a replica's checksum from a current engine snapshot. The job runs in turns, so that
+    /// other work can use the disk.
     pub(crate) fn check(&self, check: Check) {
         if !self.checksums.begin(&check) {
             return;
@@ -114,7 +116,7 @@ impl<S: StateMachine> Jobs<S> {
                 Ok(Some(sum)) => Ok(sum),
                 Err(LsmError::Io { source }) if is_shortage(&source) => Err(NotSummed::Busy),
                 Err(error) => {
-                    tracing::error!(group = %check.group, "a replica cannot be summed up: {error}");
+                    tracing::error!(group = %check.group, "cannot checksum a replica: {error}");
                     Err(NotSummed::Unreadable(error.to_string()))
                 }
             };
@@ -154,7 +156,7 @@ impl<S: StateMachine> Jobs<S> {
         }));
     }
 
-    /// Begins a flush: the destruction of a peer waits for it.
+    /// Starts a flush that the destruction of a peer is waiting for.
     pub(crate) fn flush(&self) {
         let engine = self.engine.clone();
         let fatal_errors = self.fatal_errors.clone();
@@ -162,7 +164,7 @@ impl<S: StateMachine> Jobs<S> {
             if let Err(error) = engine.flush_soon()
                 && !fatal_errors.is_final(&error)
             {
-                tracing::warn!("a flush was not begun and will be asked for again: {error}");
+                tracing::warn!("cannot start a flush; it will be requested again: {error}");
             }
         }));
     }
@@ -171,7 +173,7 @@ impl<S: StateMachine> Jobs<S> {
         let files = self.files.clone();
         self.pool.push(Box::new(move || {
             if let Err(error) = files.discard(handle) {
-                tracing::warn!("cannot remove a snapshot nobody needs: {error}");
+                tracing::warn!("cannot remove an unused snapshot: {error}");
             }
         }));
     }
@@ -190,7 +192,7 @@ impl<S: StateMachine> Jobs<S> {
                 }),
                 Err(error) if fatal_errors.is_final(&error) => {}
                 Err(error) if patience.lasts(destroy.group, &error) => return Turn::Again,
-                // The tombstone keeps the ranges; the next start tries again.
+                // The tombstone records the ranges, so the next start retries.
                 Err(error) => tracing::error!(
                     group = %destroy.group,
                     "the data of a removed replica was not dropped: {error}"
@@ -201,15 +203,15 @@ impl<S: StateMachine> Jobs<S> {
     }
 }
 
-/// How long a job is done again.
+/// The retry state of a job.
 #[derive(Default)]
 struct Patience {
     turns: u32,
 }
 
 impl Patience {
-    /// Whether the error may pass: a lack of space, descriptors or memory, for as long as it takes;
-    /// another failed read or write, for some turns.
+    /// Returns whether to retry after `error`. A lack of space, descriptors or memory is retried
+    /// indefinitely. Other failed reads and writes are retried a limited number of times.
     fn lasts(&mut self, group: GroupId, error: &EngineError) -> bool {
         self.turns = self.turns.saturating_add(1);
         if self.turns == 1 {

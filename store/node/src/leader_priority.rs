@@ -1,31 +1,32 @@
-//! Whether a process wants to lead, by the space on its disk.
+//! Derives a process's leader priority from its free disk space.
 //!
-//! What a leader cannot write, its whole region cannot write. So a process that has no space is
-//! reluctant ([`LeaderPriority::Last`]): it hands its leaderships to peers that can write, and leads
-//! only what no other process can lead. If none has space, each leader stays where it is.
+//! A leader that cannot write blocks writes for its whole region. A process without space therefore
+//! lowers its priority ([`LeaderPriority::Last`]). It transfers its leaderships to peers that can
+//! write, and leads only the groups that no other process can lead. If no peer has space, the
+//! leader stays.
 //!
-//! A shortage has to last for a moment, for a log may wait for its next segment at any time, and it is
-//! over only when there was space for longer, so that leaders do not go back and forth while the free
-//! space is about what is reserved.
+//! A shortage counts only after a short delay, because a log may wait for its next segment at any
+//! time. It ends only after space has been available for longer. This keeps leaders from flapping
+//! while the free space is close to the reserve.
 
 use std::time::Duration;
 
 use tinykv_raft::LeaderPriority;
 
-/// Leaderships are handed over within this time, if there is a peer that takes them.
+/// The time within which leaderships are transferred, if a peer can take them.
 const HANDED_OVER_AFTER: Duration = Duration::from_secs(2);
 
-/// A shortage of space, as it begins and ends. Pure.
+/// A detector for the start and end of a disk space shortage. It does no I/O.
 #[derive(Clone, Copy, Debug)]
 pub struct Shortage {
-    /// How long there is no space before it counts.
+    /// Time without space after which a shortage begins.
     begins_after: Duration,
-    /// How long there is space before it is over.
+    /// Time with space after which a shortage ends.
     ends_after: Duration,
     is_short: bool,
-    /// When `is_short` changed last.
+    /// The time of the last change of `is_short`.
     changed_at: Duration,
-    /// Since when what is seen contradicts `is_short`.
+    /// The time since which observations have contradicted `is_short`.
     changes_since: Option<Duration>,
 }
 
@@ -36,7 +37,7 @@ impl Default for Shortage {
 }
 
 impl Shortage {
-    /// There is space so far.
+    /// Creates a detector that initially assumes there is space.
     pub fn new(begins_after: Duration, ends_after: Duration) -> Shortage {
         Shortage {
             begins_after,
@@ -47,17 +48,18 @@ impl Shortage {
         }
     }
 
-    /// Whether there is a shortage that counts.
+    /// Returns whether a shortage is in effect.
     pub fn is_short(&self) -> bool {
         self.is_short
     }
 
-    /// Whether there is a shortage for so long that other processes lead by now what they can lead.
+    /// Returns whether the shortage has lasted long enough for other processes to take over the
+    /// leaderships they can.
     pub fn is_lasting(&self, now: Duration) -> bool {
         self.is_short && now.saturating_sub(self.changed_at) >= HANDED_OVER_AFTER
     }
 
-    /// Takes note of whether there is space now; the leader_priority to lead, if it changes.
+    /// Records whether there is space. Returns the new leader priority if it changes.
     pub fn look(&mut self, has_space: bool, now: Duration) -> Option<LeaderPriority> {
         if has_space != self.is_short {
             self.changes_since = None;
@@ -82,7 +84,7 @@ impl Shortage {
 mod tests {
     use super::*;
 
-    /// What follows when there is space or not in each of these seconds.
+    /// Returns the priority changes, given whether there is space in each second.
     fn follows(seconds: &[bool]) -> Vec<(usize, LeaderPriority)> {
         let mut shortage = Shortage::new(Duration::from_secs(1), Duration::from_secs(3));
         let looks = seconds.iter().enumerate();

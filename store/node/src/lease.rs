@@ -1,12 +1,13 @@
-//! Reads inside the lease, which cross no thread.
+//! Lease reads, which are served on the caller's thread.
 //!
-//! The shard that owns a region publishes its leader's lease in a [`LeaseCell`]; any thread may
-//! serve a read by the rule of [`read_in_lease`]. The order of its steps is what makes it safe:
-//! a lease that is still valid on a clock read *after* the snapshot was taken, in a cell that
-//! still says the same afterwards, covers the moment of the snapshot (C2).
+//! The shard that owns a region publishes its leader's lease in a [`LeaseCell`]. Any thread may
+//! then serve a read with [`read_in_lease`], whose safety depends on the order of its steps. The
+//! lease covers the moment of the snapshot if it is still valid on a clock read *after* the
+//! snapshot, and the cell still holds the same lease afterwards (C2).
 //!
-//! The shard sees nothing of these reads, and would put a region to sleep that is only read. So the
-//! cell notes that there were some, and at each renewal the shard takes the note and is told.
+//! The shard does not see these reads, so it would hibernate a region that is only being read. To
+//! prevent that, the cell records that reads were served. The shard checks and clears this flag at
+//! each renewal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,56 +17,56 @@ use arc_swap::ArcSwapOption;
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::Region;
 
-/// Leave to serve reads of a region without asking anybody, until a point in time.
+/// Permission to serve a region's reads locally until an expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// The leader's term.
     pub term: Term,
-    /// The leader itself.
+    /// The leader's peer id.
     pub peer: PeerId,
-    /// The region as applied here: its range and epoch bound what may be read.
+    /// The locally applied region. Its range and epoch limit what may be read.
     pub region: Arc<Region>,
-    /// On the monotonic clock of the process, exclusive.
+    /// The expiry time on the process's monotonic clock, exclusive.
     pub valid_until: Duration,
 }
 
-/// Where a shard publishes the lease of one region; empty while there is none.
+/// The cell in which a shard publishes one region's lease. It is empty while there is no lease.
 #[derive(Debug, Default)]
 pub struct LeaseCell {
     current: ArcSwapOption<Lease>,
-    /// Whether reads were served since the note was taken.
+    /// Whether reads were served since the flag was last cleared.
     is_read: AtomicBool,
 }
 
-/// There is no valid lease, or the key lies outside the region: ask the shard (ReadIndex), which
-/// also knows what to tell the client.
+/// The error returned if there is no valid lease or the key is outside the region. The caller
+/// should use ReadIndex through the shard, which also determines the error for the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotInLease;
 
 impl LeaseCell {
-    /// An empty cell.
+    /// Creates an empty cell.
     pub fn new() -> LeaseCell {
         LeaseCell::default()
     }
 
-    /// What the cell says now. Proof of nothing by itself: see [`read_in_lease`].
+    /// Returns the current lease. This alone does not make a read safe: see [`read_in_lease`].
     pub fn load(&self) -> Option<Arc<Lease>> {
         self.current.load_full()
     }
 
-    /// Publishes a lease, or with `None` takes it back. Only the owning shard calls this, and
-    /// takes a lease back before anything that depends on its absence leaves the shard.
+    /// Publishes a lease, or revokes it with `None`. Only the owning shard calls this. The shard
+    /// revokes a lease before it emits anything that depends on the lease's absence.
     pub(crate) fn publish(&self, lease: Option<Lease>) {
         self.current.store(lease.map(Arc::new));
     }
 
-    /// Whether reads were served since this was asked last.
+    /// Returns whether reads were served since the last call, and clears the flag.
     pub(crate) fn take_is_read(&self) -> bool {
         self.is_read.swap(false, Ordering::Relaxed)
     }
 
-    /// Written once between two renewals, so that readers do not fight for its cache line. Nothing
-    /// that is read depends on it.
+    /// Records that a read was served. The flag is written once per renewal, so that readers do not
+    /// contend for its cache line. No read result depends on it.
     fn note_read(&self) {
         if !self.is_read.load(Ordering::Relaxed) {
             self.is_read.store(true, Ordering::Relaxed);
@@ -75,11 +76,13 @@ impl LeaseCell {
 
 /// Takes a snapshot that may be read under the region's lease.
 ///
-/// `in_region` says whether what will be read lies inside the region and whether the asker's
-/// epoch, term and peer fit the lease; `snapshot` takes the snapshot; `now` reads the monotonic
-/// clock. The steps and their order: load the cell; take the snapshot; then read the clock; then
-/// load the cell again, which must name the same term and epoch, with the clock before its end
-/// and the keys in its range.
+/// `in_region` checks that the keys to be read are inside the region and that the caller's epoch,
+/// term and peer match the lease. `snapshot` takes the snapshot, and `now` reads the monotonic
+/// clock.
+///
+/// The steps must run in this order: load the cell, take the snapshot, read the clock, load the
+/// cell again. The second lease must have the same term and epoch, must not have expired, and must
+/// cover the keys.
 pub fn read_in_lease<T>(
     cell: &LeaseCell,
     in_region: impl FnOnce(&Lease) -> bool,

@@ -1,30 +1,33 @@
-//! The shell of a process: threads, sockets, clocks and files, shared by `tinykv-store` and
+//! The I/O shell of a process: threads, sockets, clocks and files, shared by `tinykv-store` and
 //! `tinykv-placement`.
 //!
-//! Everything below is pure or goes through `tinykv-env`; here is where it meets the world. A
-//! process reads its [`settings`], opens its data directory ([`identity`]) and [`storage`],
-//! starts a [`node`], adds its services to the node's own ([`transport::PeerService`]) and the
-//! [`pages`], and [`server`]s them on one port until [`process`] says stop.
+//! The crates below this one are pure or do I/O through `tinykv-env`; this crate connects them to
+//! the operating system. A process reads its [`settings`], opens its data directory ([`identity`])
+//! and [`storage`], and starts a [`node`]. It adds its services to the node's own
+//! ([`transport::PeerService`]) and to the [`pages`]. The [`server`] serves them all on one port
+//! until [`process`] requests a stop.
 //!
 //! # Threads of a node
 //!
-//! * **Shard threads** own the groups. They take all there is from a bounded inbox, run the pure
-//!   [`tinykv_replica::Shard`] and carry out its effects in order. They never wait for a disk or
-//!   a lock that is held across I/O.
-//! * **The log's thread** owns the writing half of the log: one write and one sync for the records
-//!   of all shards, then the promises that rest on them leave, then the shards hear of it.
+//! * **Shard threads** own the Raft groups. Each drains a bounded inbox, runs the pure
+//!   [`tinykv_replica::Shard`] and executes its effects in order. They never wait for the disk or
+//!   for a lock that is held across I/O.
+//! * **The log thread** owns the log's writer. It does one write and one sync for the records of
+//!   all shards, sends the messages that depend on them, then notifies the shards.
 //! * **Maintenance threads** run the engine's flushes and compactions and report what is durable.
-//! * **The pool** reads from disk for parked groups and for services, installs snapshots.
-//! * **tokio tasks** are the connections.
+//! * **The pool** reads from disk for parked groups and for services, and installs snapshots.
+//! * **tokio tasks** handle the connections.
 //!
-//! # What holds
+//! # Invariants
 //!
-//! * A promise never leaves before the sync it depends on (D1): promises travel with their
-//!   records to the log's thread.
-//! * A failed sync ends the process with exit code 74, after a marker for the next start (D4).
-//! * Everybody who asks is answered once, at shutdown too.
-//! * A lease is taken back before anything leaves that depends on its absence (C2).
-//! * Peers are checked before they are heard: cluster, store, incarnation, start number (M12).
+//! * A message that promises durability is never sent before the sync it depends on (D1). Such
+//!   messages travel to the log thread together with their records.
+//! * A failed sync leaves a marker for the next start and terminates the process with exit code 74
+//!   (D4).
+//! * Every request is answered exactly once, even during shutdown.
+//! * A lease is revoked before anything that depends on its absence is sent (C2).
+//! * A peer's cluster, store, incarnation and start number are verified before its messages are
+//!   processed (M12).
 
 pub mod ending;
 pub mod failure;

@@ -1,4 +1,4 @@
-//! Log lines on standard error or in a file, as text for people or JSON for collectors.
+//! Logging to standard error or a file, as human-readable text or as JSON for log collectors.
 
 mod writer;
 
@@ -20,35 +20,35 @@ use writer::{Lines, Target};
 /// The log of this process.
 static LINES: OnceLock<Lines> = OnceLock::new();
 
-/// The level in force, and the means to change it.
+/// The current log level and the handle for changing it.
 static LEVEL: Mutex<Option<(LogLevel, reload::Handle<Targets, Registry>)>> = Mutex::new(None);
 
-/// The least important messages that are logged.
+/// The minimum severity of logged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogLevel {
-    /// The process cannot go on, or lost something.
+    /// Fatal failures and data loss.
     Error,
-    /// Something an operator should look at.
+    /// Problems that may need an operator's attention.
     Warn,
-    /// What happens once in a while: start, stop, elections, schedules.
+    /// Infrequent events: start, stop, elections and scheduling.
     Info,
-    /// What happens often, every call included, for finding a fault.
+    /// Frequent events, including every call, for troubleshooting.
     Debug,
-    /// Everything, the libraries included.
+    /// All events, including those of libraries.
     Trace,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// One line for people.
+    /// One human-readable line per event.
     Text,
-    /// One JSON object on a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Sends the events of the whole process to the file, or to standard error. Libraries below (HTTP,
-/// h2) speak only from `warn` up unless the level is `trace`. What cannot be written is left out.
+/// Starts logging the process's events to `file`, or to standard error. Libraries (HTTP, h2) log
+/// only at `warn` and above, unless the level is `trace`. Lines that cannot be written are dropped.
 ///
 /// # Errors
 /// [`Failure::Configuration`] when the file cannot be opened.
@@ -69,8 +69,8 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
         .with_writer(lines.clone())
         .log_internal_errors(false)
         .with_ansi(file.is_none() && std::io::stderr().is_terminal());
-    // An embedding program (the playground, a test) may have set a subscriber first; then it
-    // decides where lines go, which is no failure of this process.
+    // An embedding program (the playground, a test) may have installed a subscriber first. That
+    // subscriber then decides where lines go, which is not an error.
     let installed = match format {
         LogFormat::Text => filtered.with(layer).try_init(),
         LogFormat::Json => filtered.with(layer.json()).try_init(),
@@ -81,7 +81,8 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
     Ok(())
 }
 
-/// The level in force, after it is set to `wanted`. `None` if an embedding program decides.
+/// Sets the log level to `wanted`, if given, and returns the current level. Returns `None` if an
+/// embedding program controls logging.
 pub(crate) fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
     let mut level = LEVEL.lock();
     let (level, handle) = level.as_mut()?;
@@ -92,7 +93,7 @@ pub(crate) fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
     Some(*level)
 }
 
-/// The events that a level lets through.
+/// Returns the event filter for a log level.
 fn events_of(level: LogLevel) -> Targets {
     let level = match level {
         LogLevel::Error => LevelFilter::ERROR,
@@ -107,26 +108,26 @@ fn events_of(level: LogLevel) -> Targets {
         .with_targets(libraries.map(|name| (name, level.min(LevelFilter::WARN))))
 }
 
-/// Whether standard error shows nothing of the log.
+/// Returns whether the log goes to a file instead of standard error.
 pub(crate) fn is_file() -> bool {
     LINES.get().is_some_and(Lines::is_file)
 }
 
-/// Opens the log file anew, after it was renamed.
+/// Reopens the log file after it was renamed.
 pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
         lines.reopen();
     }
 }
 
-/// Waits until all lines so far are written, but not longer than `patience`.
+/// Waits up to `patience` for all queued lines to be written.
 pub(crate) fn flush(patience: Duration) {
     if let Some(lines) = LINES.get() {
         lines.flush(patience);
     }
 }
 
-/// Lines that could not be written since the start.
+/// Returns the number of lines dropped since the process started.
 pub(crate) fn lost_lines() -> u64 {
     LINES.get().map_or(0, Lines::lost)
 }

@@ -1,7 +1,7 @@
-//! Background work on the engine: flushes, compactions, and passing on what they achieved.
+//! Background work on the engine: flushes, compactions, and reporting their progress.
 //!
-//! Nobody here looks for work again and again: the tree says when there may be some
-//! ([`tinykv_lsm::Changes`]). An idle process is to cost nothing.
+//! Workers wait for the tree to signal possible work ([`tinykv_lsm::Changes`]) instead of polling,
+//! so that an idle process uses almost no CPU.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,24 +25,24 @@ use crate::shards::Shards;
 use crate::spawn::Threads;
 use crate::throttle::Throttle;
 
-/// How long a worker without work waits for a change of the tree, and then looks all the same. Work
-/// of which no change tells is waited for by [`tinykv_lsm::Lsm::work_due_in`].
+/// Maximum time that an idle worker waits for a change of the tree before it checks for work
+/// anyway. Work that no change signals is scheduled by [`tinykv_lsm::Lsm::work_due_in`].
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
-/// Not even then it looks sooner than after so long.
+/// Minimum timeout of that wait, even if work is due sooner.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// How long a worker waits after a job that failed.
+/// Delay after a failed job.
 const BACK_OFF: Duration = Duration::from_secs(1);
-/// How often flushed indexes and pressure are passed on, as long as they change.
+/// Interval at which flushed indexes and engine pressure are reported while they change.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// How often free space is looked at.
+/// Interval between checks of the free disk space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often jobs of the pool that wait for space get another turn, in reports.
+/// Number of reports between retries of pool jobs that wait for space.
 const PATIENT_JOBS_REPORTS: u32 = 2;
 
-/// How much lower the priority of workers is than that of the process, in the steps of `nice`.
+/// The `nice` increment of worker threads, relative to the process.
 const NICENESS: i32 = 10;
 
-/// Told once: the process goes down.
+/// A one-time signal that the process is shutting down.
 #[derive(Default)]
 struct ShutdownSignal {
     sent: Mutex<bool>,
@@ -55,7 +55,7 @@ impl ShutdownSignal {
         self.wake.notify_all();
     }
 
-    /// Waits; true once the process goes down.
+    /// Waits up to `patience` for the signal. Returns whether it has been sent.
     fn wait(&self, patience: Duration) -> bool {
         let mut sent = self.sent.lock();
         if !*sent {
@@ -69,22 +69,22 @@ impl ShutdownSignal {
     }
 }
 
-/// What workers may take.
+/// The kinds of jobs that a worker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
-    /// Flushes and merges of small tables only, so that none waits behind a long compaction.
+    /// Only flushes and merges of small tables, so that they never wait behind a long compaction.
     Brief,
-    /// Whatever is most urgent.
+    /// The most urgent job of any kind.
     Anything,
 }
 
-/// The threads that keep the engine in shape.
+/// The engine's maintenance threads.
 pub(crate) struct Maintenance {
     shutdown: Arc<ShutdownSignal>,
     changes: Changes,
 }
 
-/// What the threads work with.
+/// The state shared by the maintenance threads.
 #[derive(Clone)]
 pub(crate) struct MaintenanceParts {
     pub(crate) env: Arc<dyn Env>,
@@ -97,7 +97,7 @@ pub(crate) struct MaintenanceParts {
 }
 
 impl Maintenance {
-    /// Starts `workers` threads for jobs (one of them for brief ones alone) and one that reports.
+    /// Starts `workers` job threads, one of which runs only brief jobs, and one reporting thread.
     pub(crate) fn start<S: StateMachine>(
         threads: &Threads,
         workers: usize,
@@ -136,7 +136,7 @@ impl Maintenance {
         Ok(Maintenance { shutdown, changes })
     }
 
-    /// Tells the threads to end after the job they are at.
+    /// Signals the threads to exit after their current job.
     pub(crate) fn stop(&self) {
         self.shutdown.send();
         self.changes.note();
@@ -144,8 +144,9 @@ impl Maintenance {
 }
 
 fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
-    // Requests get the processors first. If that starves this work, back-pressure slows the writers.
-    // SAFETY: takes a number. On Linux it affects this thread alone; if it fails, the priority stays.
+    // Requests get the CPU first. If that starves maintenance, back-pressure slows the writers.
+    // SAFETY: takes only an integer. On Linux it affects this thread alone; on failure the priority
+    // is unchanged.
     unsafe { libc::nice(NICENESS) };
     let lsm = parts.engine.lsm();
     let changes = lsm.changes();
@@ -159,7 +160,7 @@ fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
             Duty::Brief => parts.engine.plan_brief(),
         };
         let outcome = job.map(|job| run(shutdown, parts, duty, job));
-        // A full disk is reported in its own way.
+        // A full disk is reported separately.
         let error = outcome.as_ref().and_then(|it| it.as_ref().err());
         let failure = error
             .filter(|it| !is_disk_full(it))
@@ -198,7 +199,7 @@ fn run(
     let kind = job.kind();
     let begun = parts.env.now();
     let report = job.run_paced(|pause| {
-        // A merge of small tables is soon over, and a flush may wait for it.
+        // A merge of small tables is not paced: it is short, and a flush may be waiting for it.
         if !pause.is_zero() && (duty == Duty::Anything || kind == JobKind::Flush) {
             shutdown.wait(pause);
         }
@@ -213,16 +214,16 @@ fn run(
     Ok(())
 }
 
-/// Looks at the engine and the disk, and says what changed.
+/// A monitor that checks the engine and the disk and reports changes.
 struct Reporter {
     parts: MaintenanceParts,
     reserve: Reserve,
     changes: Changes,
     flushed: FlushedIndexes,
-    /// When free space was looked at last.
+    /// The time of the last free-space check.
     space_checked: Option<Duration>,
     reports: u32,
-    /// Whether nothing has to be reported before the tree changes.
+    /// Whether there is nothing to report until the tree changes.
     is_quiet: bool,
 }
 
@@ -243,7 +244,8 @@ impl Reporter {
         }
     }
 
-    /// Applied indexes that became durable since the last report.
+    /// Updates the throttle and returns the applied indexes that became durable since the last
+    /// report.
     fn report(&mut self) -> BTreeMap<GroupId, LogIndex> {
         let news = self.flushed.take_news(self.parts.engine.lsm());
         let parts = &self.parts;
@@ -255,7 +257,7 @@ impl Reporter {
             parts.pool.again();
         }
         self.reports = self.reports.wrapping_add(1);
-        // What fills the active memtable makes no pressure as long as no other waits for its flush.
+        // Writes to the active memtable cause no pressure unless another memtable awaits its flush.
         self.is_quiet = pressure <= 0.0
             && parts.engine.lsm().statistics().immutable_memtables == 0
             && !parts.pool.has_patient_jobs();
@@ -279,7 +281,7 @@ impl Reporter {
                 });
                 parts.throttle.set_disk_is_low(is_low);
             }
-            Err(error) => tracing::warn!("cannot tell how much disk space is left: {error}"),
+            Err(error) => tracing::warn!("cannot determine the free disk space: {error}"),
         }
     }
 

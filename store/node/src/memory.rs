@@ -1,8 +1,9 @@
-//! Memory: how much the process may take, and what it is for.
+//! The process's memory budget and its division among components.
 //!
-//! The budget is what `--memory` says, or the limit of the container, or half of the machine. It is
-//! divided once, at the start ([`Shares`]); what cannot be divided ahead, such as answers and messages
-//! being decoded, is held down by [`Memory`], which looks at what the process really takes.
+//! The budget comes from `--memory`, else from the container's limit, else it is half of the
+//! machine's memory. It is divided once, at startup ([`Shares`]). Memory that cannot be allotted in
+//! advance, such as responses and messages being decoded, is limited by [`Memory`], which monitors
+//! actual usage.
 
 mod allocator;
 mod guard;
@@ -20,49 +21,49 @@ pub(crate) use guard::resident_bytes;
 pub use guard::{Memory, Room};
 pub use limit::system_budget;
 
-/// The smallest budget by which a store serves every request that it allows.
+/// The smallest budget with which a store can serve every valid request, in bytes.
 pub const BUDGET_MIN: u64 = 96 << 20;
 
-/// What a process takes before it has any data: code, threads, buffers of the log.
+/// Memory used by a process without any data, in bytes: code, threads and log buffers.
 const BASE: u64 = 44 << 20;
 
-/// How the budget is divided. Bytes, if nothing else is said.
+/// The division of the memory budget. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// All of it.
+    /// The total budget.
     pub budget: u64,
-    /// Uncompressed blocks of tables. What is left over goes there, so a larger machine has a larger
-    /// cache.
+    /// The cache of uncompressed table blocks. It is sized from the remainder, so a larger machine
+    /// has a larger cache.
     pub cache: u64,
-    /// One memtable; there are up to [`MEMTABLES`].
+    /// The size of one memtable; there are up to [`MEMTABLES`].
     pub memtable: u64,
-    /// Commands under way.
+    /// The limit for commands in flight.
     pub commands: u64,
-    /// What waits for the log.
+    /// The limit for records queued for the log.
     pub log_queue: u64,
-    /// Commands and answers of Redis's clients.
+    /// The limit for the commands and responses of Redis clients.
     pub resp: u64,
-    /// What a connection may send before it is read.
+    /// The flow-control window of a connection.
     pub connection_window: u32,
 }
 
-/// The memtable that is written, and those that wait for their flush.
+/// Maximum number of memtables: the active one and those waiting to be flushed.
 pub const MEMTABLES: u64 = 5;
 
 impl Shares {
-    /// Divides a budget; one below [`BUDGET_MIN`] is taken as that.
+    /// Divides a budget. A budget below [`BUDGET_MIN`] is raised to that minimum.
     pub fn of(budget: u64) -> Shares {
         const MIB: u64 = 1 << 20;
         let budget = budget.max(BUDGET_MIN);
-        // More in memtables would only wait longer for the log to be truncated.
+        // Larger memtables would only delay log truncation.
         let memtable = (budget / 5 / MEMTABLES).min(64 * MIB);
-        // The largest command has 9 MiB.
+        // The largest command is 9 MiB.
         let commands = (budget / 12).clamp(10 * MIB, 64 * MIB);
         let log_queue = (budget / 16).clamp(8 * MIB, 64 * MIB);
         let resp = (budget / 16).clamp(8 * MIB, 256 * MIB);
         let others = BASE + memtable * MEMTABLES + commands + log_queue + resp;
-        // The rest is for answers, the memory of regions and the allocator, which rounds blocks up by
-        // a fifth: a full cache alone must not make memory short.
+        // The rest is for responses, per-region state and the allocator, which rounds blocks up by
+        // a fifth. A full cache alone must not trigger memory throttling.
         let cache = (budget.saturating_sub(others) / 5 * 3).max(4 * MIB);
         let window = (budget / 128).clamp(512 << 10, 16 * MIB);
         Shares {
@@ -76,10 +77,10 @@ impl Shares {
         }
     }
 
-    /// The shares of this process: of what the operator gives it, else of what the system does.
+    /// Returns this process's shares of the `given` budget, or by default of the system's budget.
     ///
     /// # Errors
-    /// [`Failure::Configuration`] when the operator gives less than [`BUDGET_MIN`].
+    /// [`Failure::Configuration`] if `given` is less than [`BUDGET_MIN`].
     pub fn find(given: Option<u64>) -> Result<Shares, Failure> {
         let budget = match given {
             Some(given) if given < BUDGET_MIN => {
@@ -104,21 +105,22 @@ impl Shares {
         Ok(shares)
     }
 
-    /// Longest message of a client that is decoded. Above the longest that is served, so that a value
-    /// over the limit gets an answer that says so: some clients repeat a call whose message was not read.
+    /// Returns the maximum size of a client message that is decoded. It exceeds the largest valid
+    /// request, so that an oversized value gets an explicit error. Some clients retry a call whose
+    /// message was not read.
     pub fn message_bytes_max(&self) -> usize {
         let share = usize::try_from(self.budget / 16).unwrap_or(usize::MAX);
         share.clamp(DECODE_BYTES_MAX, 4 * DECODE_BYTES_MAX)
     }
 
-    /// Puts the engine on its shares.
+    /// Applies the cache and memtable shares to the engine's options.
     pub fn limit_engine(&self, options: &mut EngineOptions) {
         options.lsm.cache_bytes_max = self.cache;
         options.lsm.memtable_bytes_max = self.memtable;
         options.lsm.immutable_memtables_max = MEMTABLES as usize - 1;
     }
 
-    /// Puts the shell on its share.
+    /// Applies the log queue's share to the node's options.
     #[must_use]
     pub fn limit_node(&self, options: NodeOptions) -> NodeOptions {
         NodeOptions {

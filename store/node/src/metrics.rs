@@ -1,7 +1,7 @@
-//! Figures of a node for `/metrics`.
+//! A node's metrics for `/metrics`.
 //!
-//! What happens often is counted where it happens ([`NodeMetrics`]); what stands somewhere anyway
-//! is read when somebody asks ([`register`]).
+//! Frequent events are counted where they occur ([`NodeMetrics`]). Values that are already stored
+//! elsewhere are read at each scrape ([`register`]).
 
 mod engine;
 mod process;
@@ -25,28 +25,28 @@ use crate::handle::{NodeFigures, NodeHandle};
 use crate::logging;
 use crate::slowness::Latencies;
 
-/// Counted by the threads of a node. Clones are the same figures.
+/// The metrics that a node's threads update. Clones share the same values.
 #[derive(Clone, Debug)]
 pub struct NodeMetrics {
-    /// Seconds of each write and sync of the log.
+    /// Duration of each write and sync of the log, in seconds.
     pub(crate) log_sync_seconds: Histogram,
-    /// Bytes of the records of each.
+    /// Size of the records in each log write, in bytes.
     pub(crate) log_batch_bytes: Histogram,
-    /// Seconds of each run of a shard, its effects included.
+    /// Duration of each shard run including its effects, in seconds.
     pub(crate) shard_run_seconds: Histogram,
-    /// What those who wait for commands and syncs see.
+    /// Latencies of commands and log syncs.
     pub(crate) latencies: Arc<Latencies>,
     /// Replicas that are damaged and have yet to be replaced (D6).
     pub(crate) damaged_regions: Gauge,
     /// Messages that a shard did not process, by reason.
     unprocessed: Labelled,
-    /// Streams, frames and messages that the transport did not take, by reason.
+    /// Streams, frames and messages that the transport rejected, by reason.
     refused: Labelled,
     /// Heartbeats between processes, by direction.
     heartbeats: Labelled,
 }
 
-/// Counters by one label.
+/// A family of counters with one label.
 type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
 
 impl Default for NodeMetrics {
@@ -65,24 +65,24 @@ impl Default for NodeMetrics {
 }
 
 impl NodeMetrics {
-    /// Counts messages that a shard did not process.
+    /// Returns the counter of messages that a shard did not process for `reason`.
     pub(crate) fn unprocessed(&self, reason: &'static str) -> Counter {
         self.unprocessed.get_or_create_owned(&[("reason", reason)])
     }
 
-    /// Counts heartbeats between processes that were `sent` or `received`.
+    /// Returns the counter of heartbeats between processes that were `sent` or `received`.
     pub(crate) fn heartbeats(&self, direction: &'static str) -> Counter {
         self.heartbeats
             .get_or_create_owned(&[("direction", direction)])
     }
 
-    /// Counts what the transport did not take.
+    /// Returns the counter of input that the transport rejected for `reason`.
     pub(crate) fn refused(&self, reason: &'static str) -> Counter {
         self.refused.get_or_create_owned(&[("reason", reason)])
     }
 }
 
-/// Registers everything a node knows about itself.
+/// Registers all metrics of a node.
 pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) {
     let metrics = node.metrics();
     registry.register(
@@ -112,7 +112,7 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
     );
     registry.register(
         "tinykv_peer_refused",
-        "Streams, frames and messages of other processes that were not taken, by reason",
+        "Streams, frames and messages of other processes that were rejected, by reason",
         metrics.refused.clone(),
     );
     registry.register(
@@ -124,7 +124,7 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
     registry.register_collector(Box::new(process::ProcessCollector));
 }
 
-/// Reads what stands elsewhere.
+/// A collector that reads the node's current state at each scrape.
 struct NodeCollector<S: StateMachine> {
     node: NodeHandle<S>,
 }

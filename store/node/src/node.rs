@@ -1,4 +1,4 @@
-//! A node: the threads of one process, from recovery to the end.
+//! A node: the threads of one process, from recovery to shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,56 +37,57 @@ use crate::waiters::Waiters;
 use crate::wal_queue::WalQueue;
 use crate::wal_thread::WalThread;
 
-/// How long tasks of the transport may take to end.
+/// Maximum time to wait for the transport's tasks to exit.
 const TASKS_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How often regions are asked to hand over their leadership when the process ends.
+/// Interval at which leadership transfers are requested during shutdown.
 const EVICT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a process wants to be told, on the shard's thread: it must not wait for anything.
+/// Callbacks for a node's events. They run on a shard's thread and must not block.
 pub trait Hooks: Send + Sync + 'static {
-    /// A region began, changed, changed its leader, or ended here. The directory shows it already.
+    /// Called when a local region is created, changed or removed, or gets a new leader. The
+    /// directory already reflects the change.
     fn region_changed(&self, _change: &RegionChange) {}
 
-    /// What an applied entry did, if the shards are told to observe.
+    /// Called with the effects of an applied entry, if observation is enabled on the shards.
     fn observed(&self, _observed: &Observed) {}
 
-    /// Whether [`Hooks::observed`] is to hear of all writes now.
+    /// Returns whether [`Hooks::observed`] should currently receive all writes.
     fn wants_writes(&self) -> bool {
         false
     }
 
-    /// A replica was found damaged and takes no further part.
+    /// Called when a replica is found to be damaged and stops participating in its group.
     fn damaged(&self, _group: GroupId, _peer: PeerId) {}
 }
 
-/// A process that wants to be told nothing.
+/// Hooks that ignore all events.
 impl Hooks for () {}
 
-/// What a node is made of.
+/// The inputs for starting a node.
 pub struct NodeParts<S: StateMachine> {
-    /// The data directory, with an identity.
+    /// The data directory, which must have an identity.
     pub dir: DataDir,
-    /// Log and engine in it.
+    /// The log and the engine in that directory.
     pub storage: Storage,
-    /// Settings of the shell.
+    /// The node's settings.
     pub options: NodeOptions,
-    /// Settings of the groups; store and seed are set by the node.
+    /// The settings of the Raft groups. The node sets the store id and the seed.
     pub shard: ShardConfig,
-    /// Makes the state machine of a group.
+    /// A factory for the state machine of a group.
     pub factory: Arc<dyn Fn(GroupId) -> S + Send + Sync>,
-    /// Knows where other stores are.
+    /// The resolver for the addresses of other stores.
     pub resolver: Arc<dyn Resolver>,
-    /// Is told what happens.
+    /// The callbacks for the node's events.
     pub hooks: Arc<dyn Hooks>,
-    /// Where the transport's tasks run.
+    /// The runtime on which the transport's tasks run.
     pub runtime: Handle,
-    /// What happens when the process must not go on.
+    /// The handler for fatal failures.
     pub fatal: Fatal,
 }
 
-/// A running node. It is stopped by [`Node::shutdown`] or [`Node::halt`]; dropped without, its
-/// threads go on.
+/// A running node. Stop it with [`Node::shutdown`] or [`Node::halt`]; dropping it leaves its
+/// threads running.
 pub struct Node<S: StateMachine> {
     handle: NodeHandle<S>,
     service: PeerService,
@@ -99,11 +100,11 @@ pub struct Node<S: StateMachine> {
     shard_threads: Threads,
     wal_threads: Threads,
     other_threads: Threads,
-    /// Holds the lock until the last thread has ended.
+    /// Keeps the directory locked until the last thread has exited.
     _dir: DataDir,
 }
 
-/// What threads share.
+/// The state shared by a node's threads.
 struct Common<S: StateMachine> {
     env: Arc<dyn Env>,
     identity: Identity,
@@ -120,11 +121,11 @@ struct Common<S: StateMachine> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Recovers every group that lives here and starts all threads. When it returns, the regions
-    /// are in the directory and requests are taken.
+    /// Recovers every local group and starts all threads. On return, the regions are in the
+    /// directory and the node accepts requests.
     ///
     /// # Errors
-    /// [`Failure::Storage`] when what is on disk makes no sense, [`Failure::Other`] when a thread
+    /// [`Failure::Storage`] if the data on disk is inconsistent, [`Failure::Other`] if a thread
     /// cannot be started.
     ///
     /// # Panics
@@ -177,25 +178,25 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// What services use.
+    /// Returns a handle for services.
     pub fn handle(&self) -> NodeHandle<S> {
         self.handle.clone()
     }
 
-    /// The service through which other processes reach this one.
+    /// Returns the service through which other processes reach this one.
     pub fn peer_service(&self) -> PeerService {
         self.service.clone()
     }
 
-    /// Hands leaders to others, answers everybody who waits, and ends all threads. The server
-    /// must still run while leaders are handed over; tell it to stop afterwards.
+    /// Transfers leaderships, answers all pending requests and stops all threads. The server must
+    /// keep running during the transfers, so stop it afterwards.
     pub async fn shutdown(self) {
         self.evict_leaders().await;
         self.halt().await;
     }
 
-    /// Ends as a crash would, but for the threads and those who wait for an answer: leaders stay,
-    /// nothing is flushed.
+    /// Stops like a crash, without transferring leaderships or flushing. Unlike a crash, it joins
+    /// the threads and answers pending requests.
     pub async fn halt(self) {
         let shards = &self.handle.inner.shards;
         shards.broadcast(|| Event::Shutdown);
@@ -221,8 +222,8 @@ impl<S: StateMachine> Node<S> {
         let time_max = self.options.evict_time_max;
         let deadline = inner.env.now() + time_max;
         let mut changes = inner.directory.changes();
-        // Asked once, a region would keep its leader if its other peers cannot be reached for a moment,
-        // and one that comes to lead only now would not hear of it.
+        // Repeat the request. A single one would miss regions whose other peers are briefly
+        // unreachable, and regions that elect the local peer later.
         let mut asks = tokio::time::interval(EVICT_INTERVAL);
         let gone = async {
             while self.leads_groups_of_several() {
@@ -233,11 +234,12 @@ impl<S: StateMachine> Node<S> {
             }
         };
         if tokio::time::timeout(time_max, gone).await.is_err() {
-            tracing::info!("stopping with leaders that nobody took over in time");
+            tracing::info!("stopping although some leadership transfers timed out");
         }
     }
 
-    /// A group without another voter keeps its leader.
+    /// Returns whether this node leads a group that has another voter. Other groups keep their
+    /// leader.
     fn leads_groups_of_several(&self) -> bool {
         self.handle.directory().all().iter().any(|entry| {
             let view = entry.view();
@@ -337,13 +339,13 @@ impl<S: StateMachine> Common<S> {
                 self.env.now(),
             )
             .map_err(Failure::storage)?;
-            // Before the first request is taken, whoever looks finds what lives here.
+            // Publish the recovered regions before the first request is accepted.
             for change in &effects.region_changes {
                 self.directory.apply(change);
             }
             recovered.push((shard, effects));
         }
-        // Nobody may claim keys before all that are held are known.
+        // Start the threads only now: no shard may claim keys until all owned ranges are known.
         for (number, (shard, recovered)) in recovered.into_iter().enumerate() {
             let inbox = &self.shards.all()[number];
             let tick = parts.shard.tick;
@@ -445,7 +447,8 @@ impl<S: StateMachine> Common<S> {
     }
 }
 
-/// A thread that panicked has reported itself; the join itself cannot fail otherwise.
+/// Logs a failed join. A thread that panicked has reported that itself, and the join cannot
+/// otherwise fail.
 fn report(joined: Result<(), tokio::task::JoinError>) {
     if let Err(error) = joined {
         tracing::error!("waiting for the threads failed: {error}");

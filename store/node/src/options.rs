@@ -4,29 +4,31 @@ use std::time::Duration;
 
 use crate::failure::Failure;
 
-/// Settings of a [`crate::node::Node`]. What no operator should tune is a constant where it is
-/// used.
+/// Settings of a [`crate::node::Node`]. Values that operators should not tune are constants in the
+/// modules that use them.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// Threads that own groups. Default: half of the processors, at least 1.
+    /// Number of threads that own Raft groups. Default: half of the processors, at least 1.
     pub shards: usize,
-    /// Threads for reads that wait for the disk. Default: twice the processors, at least 4.
+    /// Number of threads for reads that block on the disk. Default: twice the processors, at
+    /// least 4.
     pub pool_threads: usize,
-    /// Threads for flushes and compactions; one of them is kept for flushes. Default: half of the
-    /// processors, at least 2.
+    /// Number of threads for flushes and compactions; one is reserved for flushes. Default: half of
+    /// the processors, at least 2.
     pub maintenance_threads: usize,
-    /// Bytes that may wait for the log's thread; above, commands are refused as busy and Raft
-    /// messages dropped. Default 64 MiB.
+    /// Maximum number of bytes queued for the log thread. Above it, commands are rejected as busy
+    /// and Raft messages are dropped. Default: 64 MiB.
     pub log_queue_bytes_max: usize,
     /// Free bytes on the data directory's file system below which the disk counts as full (D8).
-    /// Default 128 MiB.
+    /// Default: 128 MiB.
     pub disk_reserve_bytes: u64,
-    /// Bytes per second of each snapshot sent to another store. Default 100 MiB.
+    /// Rate limit for each snapshot sent to another store, in bytes per second. Default: 100 MiB.
     pub snapshot_bytes_per_second: u64,
-    /// How long [`crate::node::Node::shutdown`] waits for leaders to be handed away. Default 3 s.
+    /// Maximum time that [`crate::node::Node::shutdown`] waits for leadership transfers. Default: 3
+    /// s.
     pub evict_time_max: Duration,
-    /// Whether leaders serve reads under their lease; if not, a quorum confirms each read. Default:
-    /// they do.
+    /// Whether leaders serve reads under their lease. Otherwise a quorum confirms each read.
+    /// Default: `true`.
     pub lease_reads: bool,
 }
 
@@ -47,7 +49,7 @@ impl Default for NodeOptions {
 }
 
 impl NodeOptions {
-    /// Refuses settings that cannot work.
+    /// Checks that the settings are within their valid ranges.
     ///
     /// # Errors
     /// [`Failure::Configuration`] with one sentence that names the setting.

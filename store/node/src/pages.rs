@@ -1,4 +1,4 @@
-//! `/health` and `/metrics`.
+//! The HTTP endpoints `/health` and `/metrics`.
 
 use std::sync::Arc;
 
@@ -12,17 +12,18 @@ use serde::Serialize;
 
 use crate::spawn::Fatal;
 
-/// Whether a process can do its work right now.
+/// The result of a process's health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Health {
-    /// Answered as 200 when true, as 503 otherwise.
+    /// Whether the process can do its work. The HTTP status is 200 if so, and 503 otherwise.
     pub healthy: bool,
-    /// One sentence for people: what is missing, or that all is well.
+    /// A human-readable sentence that describes the problem or confirms that there is none.
     pub message: String,
 }
 
 impl Health {
-    /// What is wrong with a process of which a part has ended; `None` while all are there.
+    /// Returns an unhealthy result if a thread or long-running task has exited, and `None`
+    /// otherwise.
     pub fn of_parts(fatal: &Fatal) -> Option<Health> {
         fatal.ended_part().map(|part| Health {
             healthy: false,
@@ -31,7 +32,8 @@ impl Health {
     }
 }
 
-/// The pages every process has. `health` is asked at each request and must not block.
+/// Returns a router for the pages that every process serves. `health` is called for each request
+/// and must not block.
 pub fn router(
     health: impl Fn() -> Health + Send + Sync + 'static,
     metrics: Arc<Registry>,
@@ -56,7 +58,7 @@ pub fn router(
         .route("/metrics", get(metrics))
 }
 
-/// Whether a client takes the text format of Prometheus and not that of OpenMetrics.
+/// Returns whether the client accepts the Prometheus text format but not OpenMetrics.
 fn wants_plain(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter();
     let accepted: Vec<&str> = accepted.filter_map(|value| value.to_str().ok()).collect();
@@ -83,8 +85,8 @@ fn render(metrics: &Registry, is_plain: bool) -> impl IntoResponse + use<> {
     }
 }
 
-/// Metrics of OpenMetrics in the older text format: there a counter is described by the name that its
-/// samples have, and there are no units and no end.
+/// Converts OpenMetrics text to the older Prometheus text format. That format describes a counter
+/// under the name of its samples, and has no units and no end marker.
 fn plain(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
     let mut help = None;

@@ -1,4 +1,5 @@
-//! Threads for work that waits for the disk: reads that miss the cache, scans, jobs of shards.
+//! A thread pool for work that blocks on the disk: reads that miss the cache, scans, and shard
+//! jobs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,29 +12,29 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::failure::Failure;
 use crate::spawn::Threads;
 
-/// Pieces of work that askers (not shards) may have waiting or running; the next one waits
-/// outside, without a thread.
+/// Maximum number of queued or running jobs from callers other than shards. Further callers wait
+/// without occupying a thread.
 const ASKED_MAX: usize = 1024;
 
-/// Jobs in the queue above which hints are dropped.
+/// Queue length at which optional jobs are dropped.
 const HINTS_MAX: usize = 64;
 
-/// The pool is stuck when jobs wait and none has begun for this time.
+/// The pool counts as stuck if jobs are queued and none has started for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce() + Send>;
 type PatientJob = Box<dyn FnMut() -> Turn + Send>;
 
-/// What a turn of a patient job came to.
+/// The result of one turn of a resumable job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// The job is over.
+    /// The job has finished.
     Done,
-    /// Something it needs is not to be had; it takes another turn later, and no thread meanwhile.
+    /// The job needs another turn later. It holds no thread until then.
     Again,
 }
 
-/// A capped pool. Cheap to clone.
+/// A thread pool of fixed size. Cheap to clone.
 #[derive(Clone)]
 pub struct Pool {
     shared: Arc<Shared>,
@@ -43,33 +44,33 @@ struct Shared {
     queue: Mutex<Queue>,
     wake: Condvar,
     asked: Semaphore,
-    /// Told when a job asks for another turn.
+    /// Notified when a job requests another turn.
     changes: Changes,
 }
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Job>,
-    /// What waits for its next turn. A group has one such job at a time.
+    /// Jobs waiting for their next turn. A group has one such job at a time.
     patient: Vec<PatientJob>,
-    /// Jobs that have left the queue.
+    /// Number of jobs that have started.
     begun: u64,
     closed: bool,
 }
 
-/// The pool is closed: the process goes down.
+/// The error returned when the pool is closed because the process is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolClosed;
 
-/// Notices that all threads of a pool hang.
+/// A watchdog that detects when all threads of a pool hang.
 #[derive(Debug, Default)]
 pub(crate) struct PoolWatch {
-    /// Since when jobs have waited, and how many had begun then.
+    /// The time since which the queue has made no progress, and the number of started jobs then.
     waiting: Option<(Duration, u64)>,
 }
 
 impl PoolWatch {
-    /// Looks at the pool, and returns whether it is stuck.
+    /// Samples the pool's progress and returns whether the pool is stuck.
     pub(crate) fn is_stuck(&mut self, pool: &Pool, now: Duration) -> bool {
         let queue = pool.shared.queue.lock();
         let unchanged = self.waiting.filter(|(_, begun)| *begun == queue.begun);
@@ -80,8 +81,8 @@ impl PoolWatch {
 }
 
 impl Pool {
-    /// A pool of so many threads, which end with the node. Who waits for `changes` hears of jobs that
-    /// want another turn.
+    /// Starts a pool of `count` threads, which exit when the node stops. `changes` is notified when
+    /// a job requests another turn.
     ///
     /// # Errors
     /// [`Failure::Other`] when a thread cannot be started.
@@ -112,7 +113,7 @@ impl Pool {
         let permit = self.shared.asked.acquire().await.map_err(|_| PoolClosed)?;
         let (answer, receiver) = oneshot::channel();
         self.push(Box::new(move || {
-            // The asker may have stopped waiting; then nobody needs the result.
+            // The caller may have stopped waiting for the result.
             let _unwanted = answer.send(work());
         }));
         let result = receiver.await.map_err(|_| PoolClosed);
@@ -120,8 +121,8 @@ impl Pool {
         result
     }
 
-    /// Queues a job of a shard. A group has one of each kind at a time, which is their bound.
-    /// After the end of the pool the job is dropped.
+    /// Queues a shard's job, or drops it if the pool is closed. These jobs are bounded because a
+    /// group has at most one of each kind at a time.
     pub(crate) fn push(&self, job: Job) {
         let mut queue = self.shared.queue.lock();
         if queue.closed {
@@ -141,7 +142,7 @@ impl Pool {
         }));
     }
 
-    /// Gives every job that asked for it its next turn. To be called now and then.
+    /// Requeues every job that requested another turn. Must be called periodically.
     pub(crate) fn again(&self) {
         let patient = std::mem::take(&mut self.shared.queue.lock().patient);
         for job in patient {
@@ -158,19 +159,19 @@ impl Pool {
         self.shared.changes.note();
     }
 
-    /// Whether a job asked for another turn.
+    /// Returns whether any job is waiting for another turn.
     pub(crate) fn has_patient_jobs(&self) -> bool {
         !self.shared.queue.lock().patient.is_empty()
     }
 
-    /// Queues a job that may as well not be done; it is not when there is much to do.
+    /// Queues an optional job, or drops it if the queue is long.
     pub(crate) fn push_hint(&self, job: Job) {
         if self.shared.queue.lock().jobs.len() < HINTS_MAX {
             self.push(job);
         }
     }
 
-    /// Lets the threads finish what they are doing and end; what waits is dropped.
+    /// Closes the pool and drops the queued jobs. Each thread exits after its current job.
     pub(crate) fn close(&self) {
         self.shared.asked.close();
         let mut queue = self.shared.queue.lock();

@@ -1,4 +1,4 @@
-//! A process from its command line to its exit code.
+//! The life cycle of a process, from its command line to its exit code.
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -16,45 +16,45 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::settings::{self, CommonArgs, Loaded, Sources};
 
-/// From the first signal to the end of the process; what has not finished then is abandoned,
-/// which is no more than what a crash does.
+/// Maximum time from the first signal to the exit. Unfinished work is then abandoned, which is no
+/// worse than a crash.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Tells everybody that the process is asked to end. Cheap to clone.
+/// A shared signal that requests the process to stop. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
     token: CancellationToken,
 }
 
 impl Stop {
-    /// Nobody has asked yet.
+    /// Creates a signal that has not been triggered.
     pub fn new() -> Stop {
         Stop::default()
     }
 
-    /// Asks; further calls change nothing.
+    /// Requests the stop. Further calls have no effect.
     pub fn request(&self) {
         self.token.cancel();
     }
 
-    /// Whether somebody has asked.
+    /// Returns whether the stop has been requested.
     pub fn is_requested(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// Resolves once somebody has asked.
+    /// Waits until the stop is requested.
     pub async fn requested(&self) {
         self.token.cancelled().await;
     }
 }
 
-/// Runs a role: reads its settings from `arguments` (program name first), environment and file,
-/// starts logging and a runtime, and calls `role`, which works until [`Stop`] is requested by
-/// SIGTERM or SIGINT and then ends in its own order. A second signal, or 20 seconds, end the
-/// process at once.
+/// Runs a process. Reads its settings from `arguments` (program name first), the environment and
+/// the configuration file, starts logging and a runtime, and calls `role`. The role runs until
+/// SIGTERM or SIGINT requests [`Stop`], and then shuts down in its own order. A second signal or a
+/// 20-second timeout terminates the process immediately.
 ///
-/// A failure is one sentence on standard error and the exit code of [`Failure::exit_code`]; so is a
-/// panic anywhere in the process.
+/// A failure, or a panic anywhere in the process, is reported as one sentence on standard error and
+/// the exit code from [`Failure::exit_code`].
 pub fn run<T, F>(
     arguments: impl IntoIterator<Item = OsString>,
     common: fn(&T) -> &CommonArgs,
@@ -85,7 +85,7 @@ where
     })
     .and_then(|loaded| match loaded {
         Loaded::Print(text) => {
-            // Whether it is read or not.
+            // A closed standard output is not an error.
             let _ = std::io::stdout().write_all(text.as_bytes());
             Ok(())
         }
@@ -132,12 +132,12 @@ where
             outcome = reopen_log_file(), if has_log_file => outcome,
         }
     });
-    // What is left are reads of the blocking pool that nobody waits for any more.
+    // The only remaining tasks are blocking reads whose results are not needed.
     runtime.shutdown_timeout(Duration::from_millis(200));
     outcome
 }
 
-/// Opens the log file anew at each SIGHUP; never resolves but by failing.
+/// Reopens the log file on each SIGHUP. Returns only on failure.
 async fn reopen_log_file() -> Result<(), Failure> {
     let mut hang_up = signal(SignalKind::hangup())
         .map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))?;
@@ -147,7 +147,7 @@ async fn reopen_log_file() -> Result<(), Failure> {
     std::future::pending().await
 }
 
-/// Requests the stop at the first signal; resolves when the role must be abandoned.
+/// Requests the stop on the first signal. Returns when the role must be abandoned.
 async fn end_after_signal(stop: &Stop) -> Result<(), Failure> {
     let listen = |kind| {
         signal(kind).map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))

@@ -1,11 +1,11 @@
-//! Where others reach a process that listens on all addresses of its host.
+//! Chooses the advertised address of a process that listens on a wildcard address.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tinykv_env::interface_addresses;
 
-/// The address that others are told when no flag names one: that of `bound`, or, if it stands for all
-/// addresses of the host, the first one that is not the loopback's.
+/// Returns the address to advertise if no flag names one. This is `bound` itself or, if `bound` is
+/// a wildcard, the host's first non-loopback address.
 pub fn reachable_address(bound: SocketAddr) -> SocketAddr {
     if !bound.ip().is_unspecified() {
         return bound;
@@ -17,17 +17,18 @@ pub fn reachable_address(bound: SocketAddr) -> SocketAddr {
     SocketAddr::new(choose(bound, &own), bound.port())
 }
 
-/// Says which address was chosen, if one was. `addr` is what `--addr` says.
+/// Logs a warning that names the advertised address if `addr`, the value of `--addr`, is a
+/// wildcard.
 pub fn warn_if_chosen(addr: SocketAddr, told: &str) {
     if addr.ip().is_unspecified() {
         tracing::warn!(
-            "--addr {addr} is no address that others can reach: they are told {told}; name another \
-             one with --advertise-addr"
+            "--addr {addr} is a wildcard address, so {told} is advertised; choose another \
+             address with --advertise-addr"
         );
     }
 }
 
-/// Whether an address `host:port` stands for all addresses of a host, and so for none to go to.
+/// Returns whether `host:port` is a wildcard address, which other hosts cannot connect to.
 pub fn is_unspecified(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -37,7 +38,7 @@ pub fn is_unspecified(address: &str) -> bool {
 fn choose(bound: SocketAddr, own: &[IpAddr]) -> IpAddr {
     let is_reachable = |ip: &&IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
-        // One that listens on 0.0.0.0 takes no IPv6.
+        // A socket bound to 0.0.0.0 does not accept IPv6 connections.
         IpAddr::V6(ip) => bound.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
     };
     let mut reachable = own.iter().filter(is_reachable);

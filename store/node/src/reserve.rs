@@ -1,14 +1,15 @@
-//! Space that is kept for deleting one's way out of a full disk.
+//! Disk space that is reserved so that data can still be deleted when the disk is full.
 //!
-//! Deletes need space, too: in the log, and for the flush and the compactions by which they take
-//! effect. So ordinary writes are refused while there still is some. The free space that a file
-//! system names does not tell of quotas, and cannot be asked for often enough. Therefore part of the
-//! reserve is really taken, by a file of bytes that do not compress. It is given back when the disk is
-//! low or something found no space, and has to be there again before ordinary writes are let in. A small
-//! store needs less to delete what it has, and keeps less.
+//! Deletes need space too: in the log, and for the flush and compactions that make them take
+//! effect. Ordinary writes are therefore rejected while some space remains. The free space that a
+//! file system reports ignores quotas, and cannot be polled often enough. Part of the reserve is
+//! therefore allocated as a file of incompressible bytes. The file is released when space is low or
+//! a write fails for lack of space. It must be recreated before ordinary writes are accepted again.
+//! A small store needs less space to delete its data, so its file is smaller.
 //!
-//! The file has no name. Closing it frees its space, even on btrfs, where removing a name fails once a
-//! quota is used up; and when a process ends the next one has the space to open what is there.
+//! The file is unlinked right after it is created. Closing it frees its space even on btrfs, where
+//! unlinking fails once a quota is exhausted. A process exit also frees it, which gives the next
+//! process the space to open the data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,43 +18,46 @@ use std::time::Duration;
 
 use tinykv_env::{Env, FileHandle, Prng};
 
-/// The name under which the file is created in the data directory, and which is removed at once.
+/// The file's name in the data directory, between its creation and its immediate unlinking.
 const NAME: &str = "RESERVE";
 /// The file is written in blocks of this size, and its length is a multiple of it.
 const BLOCK_BYTES: u64 = 8 << 20;
-/// The file takes up to one part in so many of what the store holds.
+/// The file's size is at most the store's data size divided by this number.
 const STORE_PARTS: u64 = 2;
-/// Ordinary writes are refused from one part in so many of the reserve on, whatever the file takes.
+/// Ordinary writes are rejected if the free space is below the reserve divided by this number,
+/// regardless of the file's size.
 const FREE_PARTS: u64 = 4;
-/// How long to wait after something found no space before the file is written again …
+/// Initial delay before the file is rewritten after a write failed for lack of space.
 const WAIT: Duration = Duration::from_secs(5);
-/// … and how long at most.
+/// Maximum delay before the file is rewritten.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// What is known of the disk.
+/// A measurement of disk usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
-    /// Bytes that the file system says are free.
+    /// Free bytes, as reported by the file system.
     pub(crate) available: u64,
-    /// Bytes of tables.
+    /// Total size of the tables, in bytes.
     pub(crate) stored: u64,
-    /// Whether something found no space since the last look.
+    /// Whether a write failed for lack of space since the last check.
     pub(crate) found_none: bool,
 }
 
-/// See the module. Owned by the thread that looks at the disk.
+/// The disk space reserve. It is owned by the thread that monitors the disk.
 #[derive(Debug)]
 pub(crate) struct Reserve {
     env: Arc<dyn Env>,
     path: PathBuf,
-    /// All that is kept; 0: nothing is, and no write is refused.
+    /// The size of the whole reserve, in bytes. With 0, nothing is reserved and no write is
+    /// rejected.
     bytes: u64,
     file: Option<FileHandle>,
-    /// Bytes that the file takes.
+    /// The file's current size, in bytes.
     held: u64,
-    /// Whether ordinary writes are refused.
+    /// Whether ordinary writes are rejected.
     is_low: bool,
-    /// When the file may be written again after it found no space, and what was stored then.
+    /// The earliest time to rewrite the file after running out of space, and the data size back
+    /// then.
     retry: Option<Retry>,
 }
 
@@ -65,7 +69,7 @@ struct Retry {
 }
 
 impl Reserve {
-    /// Nothing is taken yet.
+    /// Creates a reserve without allocating its file yet.
     pub(crate) fn new(env: Arc<dyn Env>, data_dir: &Path, bytes: u64) -> Reserve {
         Reserve {
             env,
@@ -78,7 +82,7 @@ impl Reserve {
         }
     }
 
-    /// Takes or gives back space; says whether ordinary writes are to be refused.
+    /// Grows or releases the file as needed. Returns whether ordinary writes must be rejected.
     pub(crate) fn check(&mut self, usage: Usage) -> bool {
         if self.bytes == 0 {
             return false;
@@ -89,19 +93,20 @@ impl Reserve {
         if is_low {
             self.release();
             if !self.is_low || usage.found_none {
-                // What found no space comes first.
+                // The write that ran out of space gets the freed space first.
                 self.wait(WAIT, usage.stored);
             }
             self.is_low = true;
             return true;
         }
         let wanted = (usage.stored / STORE_PARTS).min(self.bytes) / BLOCK_BYTES * BLOCK_BYTES;
-        // What is free beside the file afterwards must not be low again at once.
+        // The space left after allocating the file must not immediately count as low.
         let needed = wanted + (self.bytes / FREE_PARTS).max(self.bytes - wanted) + BLOCK_BYTES;
         let free = usage.available.saturating_add(self.held);
         let is_missing = self.is_low || self.held < wanted;
         if is_missing && free >= needed && self.may_try(usage.stored) {
-            // While writes are refused, a block more shows that there is room for some.
+            // While writes are rejected, allocating one extra block proves that there is space for
+            // some.
             let probe = if self.is_low { BLOCK_BYTES } else { 0 };
             let taken = self.take(wanted + probe).and_then(|()| self.shrink(wanted));
             match taken {
@@ -121,8 +126,8 @@ impl Reserve {
         self.is_low
     }
 
-    /// Whether to write the file now: after a failure not before a while has passed, or much was
-    /// deleted.
+    /// Returns whether the file may be written now. After a failure, that requires the retry delay
+    /// to have passed or a lot of data to have been deleted.
     fn may_try(&self, stored: u64) -> bool {
         self.retry.is_none_or(|retry| {
             self.env.now() >= retry.at || stored + self.bytes / FREE_PARTS < retry.stored
@@ -134,7 +139,7 @@ impl Reserve {
         self.retry = Some(Retry { at, wait, stored });
     }
 
-    /// Writes the file up to this length.
+    /// Extends the file to a length of `bytes`.
     fn take(&mut self, bytes: u64) -> io::Result<()> {
         if self.held >= bytes {
             return Ok(());
@@ -155,7 +160,7 @@ impl Reserve {
 
     fn create(&self) -> io::Result<FileHandle> {
         if self.env.exists(&self.path)? {
-            // A process ended between the next two calls.
+            // An earlier process exited between the next two calls.
             self.env.remove_file(&self.path)?;
         }
         let file = self.env.create(&self.path)?;
@@ -173,7 +178,7 @@ impl Reserve {
 
     fn release(&mut self) {
         if let Some(file) = self.file.take() {
-            // Closing it does the same, and cannot fail.
+            // An error is harmless: closing the file also frees its space, and cannot fail.
             let _ = file.set_len(0);
         }
         self.held = 0;

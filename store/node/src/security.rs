@@ -1,8 +1,9 @@
-//! Who is connected, and what it may do: the same for every port of a process.
+//! Authentication and authorisation, shared by all ports of a process.
 //!
-//! A [`Guard`] makes the handshakes and holds this process's copy of the policy. Each connection gets a
-//! [`Session`], which knows a name and no rights: those are looked up at each request, so a revocation reaches
-//! open connections, too. `rules` has the need of every RPC and page; keys are checked by their services.
+//! A [`Guard`] performs the handshakes and holds this process's copy of the policy. Each connection
+//! gets a [`Session`], which stores a name but no permissions. Permissions are looked up for each
+//! request, so a revocation also affects open connections. `rules` lists the access that each RPC
+//! and page requires. Access to keys is checked by the services.
 //!
 //! | | without an identity | user | process of the cluster |
 //! | --- | --- | --- | --- |
@@ -41,23 +42,24 @@ pub use denial::Denial;
 pub use handshake::Accepted;
 pub use session::Session;
 
-/// A connection that needs an identity is closed if it has none after this time.
+/// A connection that must authenticate is closed if it has not done so within this time.
 pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes that are read from it until then. A request of HTTP/2 takes a few bytes and holds kilobytes.
+/// Maximum number of bytes read from such a connection before it authenticates. An HTTP/2 request
+/// of a few bytes can occupy kilobytes of memory.
 pub const STRANGER_BYTES_MAX: usize = 8 << 10;
 
-/// How often a process with certificates looks for a newer policy.
+/// Interval at which a process with certificates polls for a newer policy.
 pub const FOLLOW_INTERVAL: Duration = Duration::from_millis(400);
 
-/// The security of one process. The default allows everything and writes nothing.
+/// The security state of one process. The default allows everything and writes no files.
 #[derive(Debug, Default)]
 pub struct Guard {
     args: SecurityArgs,
     tls: Option<Tls>,
-    /// An address beyond loopback on which the process listens.
+    /// A non-loopback address on which the process listens, if any.
     exposed: Option<SocketAddr>,
-    /// Its revision only grows.
+    /// The active policy. Its revision never decreases.
     policy: ArcSwap<Policy>,
     saved: Option<SavedPolicy>,
     logins: Logins,
@@ -67,7 +69,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// The guard of a process that listens on these addresses, with the policy that it knew last.
+    /// Creates the guard of a process that listens on `addresses`, using the last saved policy.
     ///
     /// # Errors
     /// The saved policy cannot be read or needs certificates, or the audit log cannot be written.
@@ -96,28 +98,28 @@ impl Guard {
         }))
     }
 
-    /// Whether the process has certificates. Without them it has no use for the policy.
+    /// Returns whether the process has certificates. Without them it does not use the policy.
     pub fn has_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Whether everything is allowed without an identity.
+    /// Returns whether everything is allowed without authentication.
     pub fn is_open(&self) -> bool {
         !self.args.requires_tls() && !self.policy.load().is_enabled
     }
 
-    /// The revision of the policy in force.
+    /// Returns the revision of the active policy.
     pub(crate) fn revision(&self) -> u64 {
         self.policy.load().revision
     }
 
-    /// The revision of the policy in the data directory, if there is one.
+    /// Returns the revision of the policy saved in the data directory, if there is one.
     pub fn saved_revision(&self) -> Option<u64> {
         self.saved.as_ref()?.revision()
     }
 
-    /// Enforces a policy unless a newer one is known, and saves it for the next start. A full disk delays the
-    /// saving until the next call, but no revocation.
+    /// Enforces a policy unless a newer one is known, and saves it for the next start. A full disk
+    /// postpones saving until the next call, but never delays a revocation.
     pub async fn adopt(self: &Arc<Guard>, policy: Arc<Policy>) {
         self.policy.rcu(|known| {
             Arc::clone(if policy.revision > known.revision {

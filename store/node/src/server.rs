@@ -1,9 +1,8 @@
-//! One port for gRPC and HTTP/1.1.
+//! Serves gRPC and HTTP/1.1 on one port.
 //!
-//! gRPC services and plain pages are routes of one axum router under tonic's server. What no
-//! route knows is answered in the asker's language: gRPC clients hear `UNIMPLEMENTED`, everybody
-//! else 404. The HTTP/2 settings tolerate what released TiKV clients do: frequent pings, large
-//! windows, many reset streams.
+//! gRPC services and plain pages are routes of one axum router under tonic's server. An unknown
+//! path gets `UNIMPLEMENTED` for gRPC clients and 404 for all others. The HTTP/2 settings tolerate
+//! the behaviour of released TiKV clients: frequent pings, large windows and many reset streams.
 
 use std::future::Future;
 use std::io;
@@ -25,19 +24,21 @@ use crate::failure::Failure;
 use crate::memory::{self, Memory};
 use crate::security::Guard;
 
-/// Largest message a service should be told to decode: the largest value and its surroundings.
+/// The message size limit that services should configure: the largest value plus overhead.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
 
-/// Streams one connection may have open; further ones wait at the client.
+/// Maximum number of open streams per connection. Further streams wait at the client.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// Flow-control window of one connection in bytes, unless the memory is small; a stream has a quarter.
+/// Flow-control window of one connection in bytes, unless the memory budget is small. A stream gets
+/// a quarter of it.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Resets a client may send before its streams were accepted; beyond it the connection closes.
-/// Clients reset a stream for each call that timed out, many at once during an election.
+/// Maximum number of streams that a client may reset before they are accepted. Beyond it the
+/// connection closes. Clients reset a stream for each call that times out, and many do at once
+/// during an election.
 const PENDING_RESETS_MAX: usize = 8192;
-/// How often a silent connection is asked whether it still lives.
+/// Interval between keepalive pings on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long it has to answer.
+/// Timeout for the response to a keepalive ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A bound port that does not serve yet.
@@ -52,7 +53,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds the port, so that everything that is wrong with the address shows at the start.
+    /// Binds the port, so that any problem with the address is reported at startup.
     ///
     /// # Errors
     /// [`Failure::Configuration`] when the address is in use or cannot be listened on.
@@ -75,15 +76,15 @@ impl Listener {
         })
     }
 
-    /// The same with places for so many connections.
+    /// Sets the connection limits from `shares`.
     #[must_use]
     pub fn within(mut self, shares: Shares) -> Listener {
         self.connections = Connections::new(shares);
         self
     }
 
-    /// The same for a process that has to watch its memory: connections send less before they are
-    /// read, and requests wait while memory is short.
+    /// Enables memory limits: connections get the budget's flow-control window, and requests wait
+    /// while memory is low.
     #[must_use]
     pub fn watching(self, shares: &memory::Shares, memory: &Memory) -> Listener {
         Listener {
@@ -93,34 +94,34 @@ impl Listener {
         }
     }
 
-    /// The same behind a guard.
+    /// Sets the guard that authenticates connections.
     #[must_use]
     pub fn guarded(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
     }
 
-    /// Registers what is counted about connections.
+    /// Registers the connection and security metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.connections.register(registry);
         self.guard.register(registry);
         registry.register(
             "tinykv_grpc_accept_failures",
-            "Attempts to take a connection by gRPC or HTTP that failed, for want of descriptors mostly",
+            "Failed attempts to accept a gRPC or HTTP connection, usually for lack of file descriptors",
             self.acceptor.failures(),
         );
     }
 
-    /// The address that is really bound; differs from the asked one when its port was 0.
+    /// Returns the bound address. It differs from the requested one if that had port 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Serves until `stop` resolves, then lets open requests finish. Streams that never end must be
-/// ended by their services, or by dropping this future.
+/// Serves until `stop` resolves, then lets open requests finish. Endless streams must be closed by
+/// their services, or by dropping this future.
 ///
 /// # Errors
-/// [`Failure::Other`] when the server cannot go on.
+/// [`Failure::Other`] if the server fails.
 pub async fn serve(
     listener: Listener,
     services: Routes,
@@ -130,7 +131,8 @@ pub async fn serve(
     serve_boxed(listener, services, pages, Box::pin(stop)).await
 }
 
-/// Not generic and boxed, so that the HTTP server is compiled once, in this crate.
+/// Boxes the server's future in a non-generic function, so that the HTTP server is compiled only
+/// once, in this crate.
 fn serve_boxed(
     listener: Listener,
     services: Routes,

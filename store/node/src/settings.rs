@@ -1,13 +1,13 @@
-//! Where a setting comes from: flag over environment over file.
+//! Loads settings. A flag overrides the environment, which overrides the configuration file.
 //!
-//! A process describes its settings once, as a clap structure that flattens [`CommonArgs`]. Every
-//! long flag `--some-flag` is then also the environment variable `TINYKV_SOME_FLAG` and the key
-//! `some-flag` of the TOML file named by `--config`. What the command line does not say is
-//! appended to it from the other two sources and parsed by clap again, so that all three are
-//! checked by the same value parsers and a wrong value is reported with the place it came from.
+//! A process declares its settings once, as a clap struct that flattens [`CommonArgs`]. Every long
+//! flag `--some-flag` is then also the environment variable `TINYKV_SOME_FLAG` and the key
+//! `some-flag` in the TOML file named by `--config`. Settings missing from the command line are
+//! appended to it from the other two sources, and clap parses it again. All three sources thus use
+//! the same value parsers, and an invalid value is reported with its source.
 //!
-//! Keys that are no flag are refused. Unknown `TINYKV_*` variables are not: the name space is
-//! shared with the other programs of the house.
+//! Unknown keys in the file are rejected. Unknown `TINYKV_*` variables are ignored, because other
+//! TinyKV programs share that namespace.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,38 +22,38 @@ use crate::failure::Failure;
 use crate::logging::{LogFormat, LogLevel};
 use crate::security::SecurityArgs;
 
-/// The commit this is built from; with `-dev` in a development build, which may be of a later state.
+/// The commit that this program was built from. A development build has the suffix `-dev` and may
+/// contain later changes.
 pub const COMMIT: &str = env!("TINYKV_COMMIT");
 
 /// Version and commit, as `--version` prints them.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("TINYKV_COMMIT"), ")");
 
-/// Settings every process has.
+/// Settings common to all processes.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 pub struct CommonArgs {
-    /// TOML file with settings; each key is the name of a flag without its dashes
+    /// TOML configuration file; each key is a flag name without the leading dashes
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// The least important messages that are logged
+    /// Minimum severity of logged messages
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = LogLevel::Info)]
     pub log_level: LogLevel,
 
-    /// How log lines look
+    /// Format of log lines
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
 
-    /// File to which the log is appended; SIGHUP opens it anew after it was renamed [default:
-    /// standard error]
+    /// File to append the log to; SIGHUP reopens it after rotation [default: standard error]
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<PathBuf>,
 
-    /// Memory that the process plans with: bytes, or a number with KiB, MiB or GiB [default: the
-    /// limit of the container, or half of the machine]
+    /// Memory budget, in bytes or with a KiB, MiB or GiB suffix [default: 7/8 of the container's
+    /// limit, or half of the machine's memory]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<ByteSize>,
 
-    /// Certificates and limits for strangers.
+    /// Certificates, connection limits and the audit log.
     #[command(flatten)]
     pub security: SecurityArgs,
 }
@@ -89,7 +89,8 @@ impl FromStr for ByteSize {
 pub enum Loaded<T> {
     /// The settings of the process.
     Settings(T),
-    /// `--help` or `--version`: print this to standard output and stop with success.
+    /// The output of `--help` or `--version`. The caller prints it to standard output and exits
+    /// successfully.
     Print(String),
 }
 
@@ -115,7 +116,7 @@ pub fn load<T: CommandFactory + FromArgMatches>() -> Result<Loaded<T>, Failure> 
     })
 }
 
-/// As [`load`], from given sources.
+/// Like [`load`], but reads from the given sources.
 ///
 /// # Errors
 /// [`Failure::Configuration`] with one sentence that names the flag, variable or key.
@@ -185,7 +186,7 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
     }
 }
 
-/// Everything with a long name except what only makes sense on a command line.
+/// Returns whether `arg` is a setting: any long flag except help and version.
 fn is_setting(arg: &Arg) -> bool {
     arg.get_long().is_some()
         && !matches!(
@@ -207,7 +208,7 @@ fn takes_value(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Set | ArgAction::Append)
 }
 
-/// An environment variable as arguments of the command line.
+/// Converts the value of an environment variable to command-line arguments.
 fn spell(arg: &Arg, origin: &str, value: OsString) -> Result<Vec<OsString>, Failure> {
     if takes_value(arg) {
         let mut argument = OsString::from(format!("{}=", flag(arg)));
@@ -224,7 +225,7 @@ fn spell(arg: &Arg, origin: &str, value: OsString) -> Result<Vec<OsString>, Fail
     }
 }
 
-/// A TOML value as arguments of the command line.
+/// Converts a TOML value to command-line arguments.
 fn spell_toml(arg: &Arg, origin: &str, value: toml::Value) -> Result<Vec<OsString>, Failure> {
     let refuse = |expected: &str| {
         Err(Failure::configuration(format!(
@@ -267,7 +268,7 @@ fn scalar(value: &toml::Value) -> Option<String> {
     }
 }
 
-/// Reads the file and refuses keys that are no setting.
+/// Reads the configuration file and rejects unknown keys.
 fn read_table(
     path: &std::path::Path,
     read_file: &dyn Fn(&std::path::Path) -> std::io::Result<String>,
@@ -308,7 +309,7 @@ fn read_table(
     Ok(table)
 }
 
-/// Turns clap's report into one sentence that names where the value came from.
+/// Converts a clap error into one sentence that names the value's source.
 fn explain<T>(
     error: &clap::Error,
     origins: &BTreeMap<String, String>,

@@ -3,19 +3,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A run that takes longer has missed an election timeout, so the shard's awake groups get other leaders.
+/// Run time above which a shard counts as stuck. It has then missed an election timeout, so its
+/// active groups elect other leaders.
 const RUN_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// See the module. Only the shard's thread writes it.
+/// The health of one shard. Only the shard's thread writes it.
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
-    /// The beginning of the run under way.
+    /// The start time of the run in progress.
     pub(crate) running_since: Moment,
     /// See [`tinykv_replica::Shard::stalled_since`].
     pub(crate) stalled_since: Moment,
 }
 
-/// An optional time of the monotonic clock: microseconds plus one, or 0 for none.
+/// An optional time on the monotonic clock, stored as microseconds plus one, or 0 for `None`.
 #[derive(Debug, Default)]
 pub(crate) struct Moment(AtomicU64);
 
@@ -32,7 +33,7 @@ impl Moment {
         self.0.store(stored, Ordering::Relaxed);
     }
 
-    /// Returns the time since then.
+    /// Returns the time elapsed since this moment, or `None` if it is unset.
     pub(crate) fn age(&self, now: Duration) -> Option<Duration> {
         let micros = self.0.load(Ordering::Relaxed).checked_sub(1)?;
         Some(now.saturating_sub(Duration::from_micros(micros)))

@@ -1,20 +1,20 @@
-//! Which shard a group lives on.
+//! The assignment of Raft groups to shards.
 //!
-//! By default its id says so. A child of a split begins on its parent's shard and stays there until
-//! the process ends; after a restart it is where its id says, unless its parent has to apply the
-//! split again and must find it beside itself.
+//! By default a group's id determines its shard. A region created by a split starts on its parent's
+//! shard and stays there until the process exits. After a restart its id determines its shard
+//! again, unless the parent has to replay the split and needs the child on the same shard.
 
 use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 use tinykv_raft::GroupId;
 
-/// The shards of all groups of a process.
+/// The mapping from each group of a process to its shard.
 #[derive(Debug)]
 pub(crate) struct ShardMap {
     count: usize,
-    /// Groups on another shard than their id says. They stay when their peer is destroyed: the tombstone
-    /// is on that shard.
+    /// Groups that are not on their default shard. An entry outlives its peer, because the
+    /// tombstone stays on that shard.
     elsewhere: RwLock<BTreeMap<GroupId, usize>>,
 }
 
@@ -26,7 +26,7 @@ impl ShardMap {
         }
     }
 
-    /// The number of the shard that owns a group.
+    /// Returns the number of the shard that owns a group.
     pub(crate) fn of(&self, group: GroupId) -> usize {
         let elsewhere = self.elsewhere.read();
         elsewhere.get(&group).copied().unwrap_or(self.by_id(group))
@@ -44,7 +44,7 @@ impl ShardMap {
         }
     }
 
-    /// Takes note of a group that is recovered on the shard of another one.
+    /// Assigns a recovered group to the default shard of `other`.
     pub(crate) fn set_beside(&self, group: GroupId, other: GroupId) {
         self.set(group, self.by_id(other));
     }

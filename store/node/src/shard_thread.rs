@@ -1,4 +1,5 @@
-//! The thread that owns a shard: take all there is, run, carry out the effects in their order.
+//! The thread that owns a shard. It drains the inbox, runs the shard and executes the effects in
+//! order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::transport::Transport;
 use crate::waiters::{Waiters, refuse};
 use crate::wal_queue::WalQueue;
 
-/// Everything the thread works with.
+/// The state of a shard's thread.
 pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) number: usize,
     pub(crate) shard_map: Arc<ShardMap>,
@@ -54,7 +55,7 @@ pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) damaged: BTreeSet<GroupId>,
 }
 
-/// What one shard adds to the number of groups that sleep in this process.
+/// One shard's contribution to the process's count of hibernating groups.
 pub(crate) struct HibernationCount {
     all: Arc<watch::Sender<usize>>,
     here: usize,
@@ -75,11 +76,11 @@ impl HibernationCount {
     }
 }
 
-/// The process must not go on; the failure is reported already.
+/// A marker that the thread must stop. The fatal failure has already been reported.
 struct Stopped;
 
 impl<S: StateMachine> ShardThread<S> {
-    /// Works until [`Event::Shutdown`] came through; then everybody who waits is answered.
+    /// Runs until [`Event::Shutdown`] has been processed, then answers all pending requests.
     pub(crate) fn run(mut self, recovered: Effects<S::Reply>) {
         if self.carry_out(recovered).is_ok() {
             self.work();
@@ -117,8 +118,8 @@ impl<S: StateMachine> ShardThread<S> {
             }
             let now = self.env.now();
             if now >= due {
-                // After a pause of the process one tick stands for all that were missed, so that
-                // nobody calls an election before it has read what arrived meanwhile.
+                // After a process pause, one tick replaces all missed ticks. Otherwise peers would
+                // start elections before reading the messages that arrived meanwhile.
                 ticked = now;
                 self.inbox.release();
                 events.push(Event::Tick);
@@ -174,7 +175,7 @@ impl<S: StateMachine> ShardThread<S> {
         Ok(())
     }
 
-    /// What comes of work for other threads comes back through the inbox.
+    /// Executes one effect. Work passed to other threads reports its result through the inbox.
     fn carry_out_one(&mut self, effect: Effect<S::Reply>) -> Result<(), Stopped> {
         match effect {
             Effect::VoidLease(group) => {
@@ -247,7 +248,7 @@ impl<S: StateMachine> ShardThread<S> {
     }
 }
 
-/// Why a message was not processed, as a label of the metric.
+/// Returns the metric label for the reason a message was not processed.
 fn reason(reason: &DropReason) -> &'static str {
     match reason {
         DropReason::Misaddressed => "misaddressed",

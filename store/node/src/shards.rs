@@ -1,4 +1,4 @@
-//! The inboxes of all shards, and which group belongs to which.
+//! The inboxes of all shards, and the routing of groups to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::wal_thread::Notice;
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {
     inboxes: Vec<Arc<Inbox<S>>>,
-    /// In the same order.
+    /// The health of each shard, in the same order as `inboxes`.
     health: Vec<ShardHealth>,
     shard_map: Arc<ShardMap>,
     throttle: Arc<Throttle>,
@@ -34,12 +34,12 @@ impl<S: StateMachine> Shards<S> {
         }
     }
 
-    /// The number of the shard that owns a group.
+    /// Returns the number of the shard that owns a group.
     pub(crate) fn number(&self, group: GroupId) -> usize {
         self.shard_map.of(group)
     }
 
-    /// Which group belongs to which shard.
+    /// Returns the mapping from groups to shards.
     pub(crate) fn shard_map(&self) -> &Arc<ShardMap> {
         &self.shard_map
     }
@@ -56,14 +56,14 @@ impl<S: StateMachine> Shards<S> {
         &self.health
     }
 
-    /// Tells every shard.
+    /// Sends an event to every shard.
     pub(crate) fn broadcast(&self, event: impl Fn() -> Event) {
         for inbox in &self.inboxes {
             inbox.push_notice(event());
         }
     }
 
-    /// Passes on what the log's thread says.
+    /// Forwards a notice from the log thread to the shards that it concerns.
     pub(crate) fn hear(&self, notice: Notice) {
         match notice {
             Notice::Persisted(shard, token) => {
@@ -83,7 +83,7 @@ impl<S: StateMachine> Shards<S> {
         }
     }
 
-    /// Tells each shard up to where its groups are flushed.
+    /// Sends each shard the flushed indexes of its groups.
     pub(crate) fn flushed(&self, flushed: &BTreeMap<GroupId, LogIndex>) {
         let mut parts = vec![BTreeMap::new(); self.inboxes.len()];
         for (group, index) in flushed {

@@ -1,34 +1,34 @@
-//! How slow this process is for those who wait for it, as one number.
+//! A single score for how slow this process is, as seen by its callers.
 //!
-//! Two latencies are counted where they end: from the proposal of a command until it is
-//! applied, and of
-//! each write and sync of the log. Counting is one addition into a bucket of powers of two; whoever
-//! reports looks now and then ([`Slowness::look`]) at what came since. A sync that does not end would
-//! count nowhere, so one that is under way counts with its age.
+//! Two latencies are recorded on completion: from proposing a command to applying it, and each
+//! write and sync of the log. Recording increments one power-of-two bucket. The reporter
+//! periodically evaluates the new samples ([`Slowness::look`]). A sync in progress counts with its
+//! current age, because a hung sync would otherwise never be recorded.
 //!
-//! The score is 1 while 99 of 100 are as fast as they should be, and 100 when they take as long as no
-//! client waits; in between it grows with the logarithm of the latency, the worse of both decides.
-//! It follows what was measured with some delay, faster upwards than downwards, so that one look with
-//! few requests does not make or mend a bad name.
+//! The score is 1 while the 99th percentile is normal, and 100 when it is longer than any client
+//! waits. In between, it grows with the logarithm of the latency. The worse of the two latencies
+//! determines the score. The score is smoothed and rises faster than it falls, so that one interval
+//! with few requests cannot mark a process as slow or as recovered.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::shard_health::Moment;
 
-/// A latency above is not as it should be, for commands and for syncs.
+/// The highest latencies that count as normal, for commands and for syncs.
 const COMMAND_NORMAL: Duration = Duration::from_millis(100);
 const SYNC_NORMAL: Duration = Duration::from_millis(50);
-/// At this one nobody waits any more: the score is 100.
+/// The latency at which clients have given up and the score is 100.
 const STUCK: Duration = Duration::from_secs(3);
-/// What a look with a worse, or better, measurement changes of the score.
+/// The smoothing weights of a measurement that is worse, or better, than the current score.
 const UPWARDS: f64 = 0.5;
 const DOWNWARDS: f64 = 0.2;
 
-/// Powers of two of microseconds: the last holds everything from half an hour on.
+/// Number of power-of-two buckets of microseconds. The last one is open-ended and includes all
+/// latencies of half an hour or more.
 const BUCKETS: usize = 32;
 
-/// Counts latencies.
+/// A latency histogram.
 #[derive(Debug, Default)]
 struct Buckets([AtomicU64; BUCKETS]);
 
@@ -42,51 +42,51 @@ impl Buckets {
     }
 }
 
-/// Bucket `i` holds latencies below `2^i` microseconds that the one before does not.
+/// Returns a latency's bucket: the lowest `i` for which it is below `2^i` microseconds.
 fn bucket(latency: Duration) -> usize {
     let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
     let bits = u64::BITS - us.leading_zeros();
     (bits as usize).min(BUCKETS - 1)
 }
 
-/// The longest latency of a bucket.
+/// Returns the upper bound of a bucket.
 fn longest(bucket: usize) -> Duration {
     Duration::from_micros(1 << bucket)
 }
 
-/// What is measured of those who wait.
+/// Latency histograms of commands and log syncs.
 #[derive(Debug, Default)]
 pub struct Latencies {
     commands: Buckets,
     syncs: Buckets,
-    /// When the sync that is under way began.
+    /// The start time of the sync in progress.
     sync_began: Moment,
 }
 
 impl Latencies {
-    /// A command had its outcome after so long.
+    /// Records the latency of a completed command.
     pub(crate) fn on_command(&self, latency: Duration) {
         self.commands.count(latency);
     }
 
-    /// The log is about to be written and synced.
+    /// Records the start of a write and sync of the log.
     pub(crate) fn on_sync_begun(&self, now: Duration) {
         self.sync_began.set(Some(now));
     }
 
-    /// That took so long.
+    /// Records the latency of a completed write and sync.
     pub(crate) fn on_sync_ended(&self, latency: Duration) {
         self.sync_began.set(None);
         self.syncs.count(latency);
     }
 
-    /// Of all syncs so far.
+    /// Returns the 99th percentile latency of all syncs so far.
     pub(crate) fn sync_p99(&self) -> Duration {
         percentile_99(&self.syncs.counts())
     }
 }
 
-/// The score of a process, kept by whoever reports it.
+/// The slowness score of a process. Its reporter owns this state.
 #[derive(Debug)]
 pub struct Slowness {
     commands: [u64; BUCKETS],
@@ -105,7 +105,8 @@ impl Default for Slowness {
 }
 
 impl Slowness {
-    /// Takes what came since the last look into account; the score, 1 (fine) to 100 (stuck).
+    /// Updates the score with the samples since the last call and returns it, from 1 (healthy) to
+    /// 100 (stuck).
     pub fn look(&mut self, latencies: &Latencies, now: Duration) -> u64 {
         let commands = since(&mut self.commands, latencies.commands.counts());
         let mut syncs = since(&mut self.syncs, latencies.syncs.counts());
@@ -128,7 +129,7 @@ fn since(before: &mut [u64; BUCKETS], counts: [u64; BUCKETS]) -> [u64; BUCKETS] 
     std::array::from_fn(|at| counts[at] - before[at])
 }
 
-/// The latency that one of a hundred exceeds, rounded up to a power of two; zero if there was nothing.
+/// Returns the 99th percentile, rounded up to a power of two, or zero if there are no samples.
 fn percentile_99(counts: &[u64; BUCKETS]) -> Duration {
     let all: u64 = counts.iter().sum();
     let above = all / 100;
@@ -156,7 +157,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// The score after so many looks, with the same latencies before each.
+    /// Returns the score after `looks` updates, with the same latencies recorded before each.
     fn after(looks: u32, commands: &[(u32, Duration)], syncs: &[(u32, Duration)]) -> u64 {
         let (latencies, mut slowness) = (Latencies::default(), Slowness::default());
         let mut score = 1;

@@ -1,4 +1,4 @@
-//! Fills the next segment of a growing log on the pool, so that no write waits for its zeros.
+//! Zero-fills the next segment of a growing log on the pool, so that writes do not wait for that.
 
 use std::io;
 
@@ -7,14 +7,14 @@ use tokio::sync::oneshot;
 
 use crate::pool::Pool;
 
-/// The segment that the pool fills, if there is one.
+/// The segment that the pool is filling, if there is one.
 #[derive(Default)]
 pub(crate) struct SpareSegment(Option<oneshot::Receiver<(SpareFile, io::Result<()>)>>);
 
 impl SpareSegment {
-    /// Has the segment filled that the log wants next, if it wants one.
+    /// Starts filling a spare segment on the pool, if the log needs one.
     pub(crate) fn give_out(&mut self, wal: &mut Wal, pool: &Pool) {
-        // The log's maintenance meets an error again, and reports it.
+        // An error is ignored here, because log maintenance hits it again and reports it.
         if let Ok(Some(mut file)) = wal.begin_spare() {
             let (give_back, filling) = oneshot::channel();
             self.0 = Some(filling);
@@ -26,10 +26,11 @@ impl SpareSegment {
         }
     }
 
-    /// Returns the segment to the log, if the pool is through with it.
+    /// Returns the segment to the log if the pool has finished with it.
     ///
     /// # Errors
-    /// It could not be filled. Unless it is given out again, the log's maintenance goes on with it.
+    /// The segment could not be filled. Log maintenance continues to fill it, unless it is passed
+    /// to the pool again.
     pub(crate) fn take_back(&mut self, wal: &mut Wal) -> io::Result<()> {
         let Some((file, filled)) = self.0.as_mut().and_then(|it| it.try_recv().ok()) else {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Threads and tasks with an owner: each has a name, somebody waits for its end, and a panic in
-//! one ends the process instead of leaving it half alive.
+//! Owned threads and tasks. Each has a name and is joined by its owner. A panic in any of them
+//! terminates the whole process.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,17 +16,17 @@ use tokio_util::task::TaskTracker;
 use crate::ending::end_process;
 use crate::failure::Failure;
 
-/// What happens when a thread finds that the process must not go on: the error is reported and
-/// the process ends with the failure's exit code, at once and without any further write.
+/// The handler for fatal failures. It reports the error and exits immediately with the failure's
+/// exit code, without any further write.
 #[derive(Clone)]
 pub struct Fatal {
     report: Arc<dyn Fn(Failure) + Send + Sync>,
-    /// Threads and lasting tasks that have ended.
+    /// The threads and long-running tasks that have exited.
     ended: Arc<Mutex<Vec<String>>>,
 }
 
 impl Fatal {
-    /// Logs the failure and exits the process.
+    /// Returns a handler that logs the failure and exits the process.
     pub fn exit_process() -> Fatal {
         Fatal::new(|failure| {
             tracing::error!(exit_code = failure.exit_code(), "{failure}");
@@ -34,7 +34,8 @@ impl Fatal {
         })
     }
 
-    /// Calls `report` instead, for processes in which several nodes live: tests.
+    /// Returns a handler that calls `report` instead of exiting, for tests that run several nodes
+    /// in one process.
     pub fn new(report: impl Fn(Failure) + Send + Sync + 'static) -> Fatal {
         Fatal {
             report: Arc::new(report),
@@ -42,7 +43,8 @@ impl Fatal {
         }
     }
 
-    /// The first part of the process that has ended, if any has: it cannot do its work without.
+    /// Returns the first thread or long-running task that has exited, if any. The process cannot
+    /// work without it.
     pub fn ended_part(&self) -> Option<String> {
         self.ended.lock().first().cloned()
     }
@@ -51,7 +53,7 @@ impl Fatal {
         self.ended.lock().push(part);
     }
 
-    /// Reports; the caller stops its work whatever the report does.
+    /// Reports a fatal failure. The caller must stop its work even if this returns.
     pub fn report(&self, failure: Failure) {
         (self.report)(failure);
     }
@@ -67,7 +69,7 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// An owner that spawns on the given runtime.
+    /// Creates an empty set of tasks on the given runtime.
     pub fn new(runtime: Handle, fatal: Fatal) -> Tasks {
         Tasks {
             runtime,
@@ -90,7 +92,8 @@ impl Tasks {
         self.tracker.spawn_on(guarded, &self.runtime);
     }
 
-    /// Starts a task that lasts as long as its owner; the process is not healthy once it has ended.
+    /// Starts a task that should run as long as its owner. The process is unhealthy once the task
+    /// exits.
     pub fn spawn_lasting(
         &self,
         name: &'static str,
@@ -103,13 +106,13 @@ impl Tasks {
         });
     }
 
-    /// The runtime the tasks run on.
+    /// Returns the runtime on which the tasks run.
     pub fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
-    /// Waits until every task ended; those that have not after `limit` are dropped where they
-    /// wait.
+    /// Waits for all tasks to exit. Tasks still running after `limit` are cancelled at their
+    /// current await point.
     pub async fn join(&self, limit: Duration) {
         self.tracker.close();
         if tokio::time::timeout(limit, self.tracker.wait())
@@ -129,7 +132,7 @@ pub struct Threads {
 }
 
 impl Threads {
-    /// An owner without threads.
+    /// Creates an empty set of threads.
     pub fn new(fatal: Fatal) -> Threads {
         Threads {
             running: Mutex::new(Vec::new()),
@@ -137,11 +140,10 @@ impl Threads {
         }
     }
 
-    /// Starts a thread; a panic in it is fatal to the process, which is not healthy once the thread
-    /// has ended.
+    /// Starts a thread. A panic in it is fatal, and the process is unhealthy once the thread exits.
     ///
     /// # Errors
-    /// [`Failure::Other`] when the system has no room for another thread.
+    /// [`Failure::Other`] if the system cannot create another thread.
     pub fn spawn(
         &self,
         name: impl Into<String>,
@@ -166,7 +168,7 @@ impl Threads {
         Ok(())
     }
 
-    /// Waits for every thread; each must have been told to end by other means.
+    /// Joins all threads. The caller must already have signalled them to exit.
     pub fn join(&self) {
         let running = std::mem::take(&mut *self.running.lock());
         for (name, handle) in running {

@@ -1,4 +1,4 @@
-//! Log and engine of a process, opened and brought into step.
+//! Opens and recovers a process's log and engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::identity::DataDir;
 use crate::install::{self, Ingestion};
 use crate::transport::snapshot::SnapshotFiles;
 
-/// Entries of each group that are read into memory at the start, at most …
+/// Maximum number of entries per group that are loaded into memory at startup.
 const TAIL_ENTRIES: u64 = 64;
-/// … and their bytes.
+/// Maximum total size of those entries, in bytes.
 const TAIL_BYTES: usize = 256 << 10;
 
-/// What a process keeps on disk, open.
+/// The open log and engine of a process.
 #[derive(Debug)]
 pub struct Storage {
     pub(crate) engine: Engine,
@@ -28,7 +28,7 @@ pub struct Storage {
     tombstones: BTreeMap<GroupId, bytes::Bytes>,
 }
 
-/// What a restart found, per group.
+/// The replicas, tombstones and snapshot files found by recovery.
 pub(crate) struct Found {
     pub(crate) groups: Vec<RecoveredReplica>,
     pub(crate) tombstones: Vec<RecoveredTombstone>,
@@ -36,13 +36,13 @@ pub(crate) struct Found {
 }
 
 impl Storage {
-    /// Opens log and engine under the data directory, creating them if there are none. After a
-    /// failed fsync of an earlier process every replica that was here then is damaged (D4, D6).
+    /// Opens the log and the engine in the data directory, creating them if necessary. If an
+    /// earlier process had a failed fsync, all its replicas are marked as damaged (D4, D6).
     ///
     /// # Errors
-    /// [`Failure::Storage`] when they are damaged, newer or in use, [`Failure::FailedSync`] when
-    /// they cannot be made durable, [`Failure::Configuration`] for options that contradict
-    /// each other.
+    /// [`Failure::Storage`] if they are damaged, in a newer format or in use,
+    /// [`Failure::FailedSync`] if they cannot be made durable, [`Failure::Configuration`] if
+    /// options contradict each other.
     pub fn open(dir: &DataDir, options: EngineOptions) -> Result<Storage, Failure> {
         let env = Arc::clone(dir.env());
         let (engine, recovery) =
@@ -84,23 +84,26 @@ impl Storage {
         })
     }
 
-    /// The engine, for instance to look at what a state machine left in it.
+    /// Returns the engine, for example to read a state machine's stored data.
     pub fn lsm(&self) -> &Lsm {
         self.engine.lsm()
     }
 
-    /// Whether acknowledged data was ever found damaged in the log: then the node has to be told which
-    /// peers are new ([`NodeHandle::new_peers_from`](crate::handle::NodeHandle::new_peers_from)).
+    /// Returns whether acknowledged data in the log was ever found damaged. If so, the caller must
+    /// declare which peers are new
+    /// ([`NodeHandle::new_peers_from`](crate::handle::NodeHandle::new_peers_from)).
     pub fn was_damaged(&self) -> bool {
         self.wal.was_damaged()
     }
 
-    /// Whether no group lives or ever lived here: the process has not been bootstrapped.
+    /// Returns whether there are no groups and no tombstones, which means that the process has not
+    /// been bootstrapped.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty() && self.tombstones.is_empty()
     }
 
-    /// Finishes what a crash interrupted and gathers what the shards start from.
+    /// Completes snapshot installations interrupted by a crash, and collects the shards' initial
+    /// state.
     pub(crate) fn recover<S: StateMachine>(&mut self, dir: &DataDir) -> Result<Found, Failure> {
         let installing = self.unfinished()?;
         let keep: BTreeSet<_> = installing.values().map(|record| record.handle).collect();
@@ -132,8 +135,8 @@ impl Storage {
         })
     }
 
-    /// Installs again what was being installed at the crash, and says so in the log: from there
-    /// on it is as if the crash had come a moment later.
+    /// Repeats a snapshot installation that a crash interrupted, and records its completion in the
+    /// log. The result is the same as if the crash had happened just after the installation.
     fn redo<S: StateMachine>(
         &mut self,
         group: GroupId,
@@ -156,7 +159,8 @@ impl Storage {
         };
         match install::ingest(&self.engine, files, &ingestion) {
             Ok(()) => {}
-            // What was received is no good: one replica is damaged, the others go on (D7).
+            // The received snapshot is unusable. Only this replica is damaged; the others continue
+            // (D7).
             Err(error) if matches!(error.kind(), ErrorKind::Refused | ErrorKind::Unusable) => {
                 tracing::error!(%group, %snapshot, "a snapshot cannot be installed: {error}");
                 log.installing = Some((snapshot, payload));
@@ -193,8 +197,8 @@ impl Storage {
     }
 }
 
-/// The newest entries of a group's log, as many as are worth having in memory. What cannot be
-/// read now is read when it is needed, which is also when the error matters.
+/// Reads the newest entries of a group's log, up to the in-memory limits. After a read error they
+/// are read on demand instead, and the error is handled then.
 fn tail(reader: &WalReader, group: GroupId, log: &RecoveredGroup) -> Vec<Entry> {
     let (truncated, last) = (log.truncated.index, log.last.index);
     let mut count = (last.0 - truncated.0).min(TAIL_ENTRIES);
@@ -214,7 +218,7 @@ fn tail(reader: &WalReader, group: GroupId, log: &RecoveredGroup) -> Vec<Entry> 
     Vec::new()
 }
 
-/// The way a process ends over an error of the engine.
+/// Converts an engine error into the failure with which the process exits.
 pub(crate) fn failure(error: &EngineError) -> Failure {
     match error.kind() {
         ErrorKind::Refused => Failure::configuration(error),

@@ -1,43 +1,42 @@
-//! Whether more work is let in. Written by the maintenance and log threads, read at every request.
+//! Admission control. The maintenance and log threads update its state, and every request reads it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tinykv_replica::BusyReason;
 
-/// The longest a command is held back while the engine is under pressure but not yet at its
-/// limit.
+/// Maximum delay of a command while the engine is under pressure but not yet at its limit.
 const DELAY_MAX: Duration = Duration::from_millis(50);
-/// What a refused asker is told to wait.
+/// The retry delay suggested to a rejected caller.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// The state of everything that may be short. All of it is a hint: what must not happen is
-/// prevented where it would happen.
+/// The state of all resources that may run low. It is only advisory: hard limits are enforced where
+/// the resources are used.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     log_queue_bytes: AtomicUsize,
     log_queue_bytes_max: usize,
-    /// Pressure of the engine in thousandths.
+    /// The engine's write pressure, in thousandths.
     pressure: AtomicU32,
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
     is_out_of_space: AtomicBool,
     shortage_lasts: AtomicBool,
     found_no_space: AtomicBool,
-    /// Why the last job of each kind of maintenance thread failed.
+    /// The error of the last job of each kind of maintenance thread, if that job failed.
     maintenance_failures: parking_lot::Mutex<[Option<String>; 2]>,
 }
 
-/// What the throttle says to a command.
+/// The throttle's decision about a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Come in, after this wait.
+    /// The command is admitted after this delay.
     After(Duration),
-    /// Not now.
+    /// The command is rejected for now.
     Busy {
-        /// What is short.
+        /// The exhausted resource.
         reason: BusyReason,
-        /// When it may be worth trying again.
+        /// The suggested delay before a retry.
         wait: Duration,
     },
 }
@@ -57,7 +56,7 @@ impl Throttle {
         }
     }
 
-    /// For a command of a client.
+    /// Decides whether to admit a client's command.
     pub(crate) fn command(&self) -> Verdict {
         let busy = |reason| Verdict::Busy { reason, wait: WAIT };
         if self.log_is_stuck.load(Ordering::Relaxed) && self.disk_is_low() {
@@ -71,8 +70,9 @@ impl Throttle {
         Verdict::After(DELAY_MAX.mul_f64(share * share))
     }
 
-    /// For entries of other leaders: they come in as long as the log keeps up. While it waits for
-    /// space it empties its queue without writing, so the queue alone would let everything in.
+    /// Returns whether to accept entries from other leaders, which requires the log to keep up. The
+    /// queue length alone is not enough, because a log that waits for space drains its queue
+    /// without writing.
     pub(crate) fn messages(&self) -> bool {
         !self.log_is_stuck.load(Ordering::Relaxed)
             && self.log_queue_bytes.load(Ordering::Relaxed) < self.log_queue_bytes_max
@@ -104,22 +104,23 @@ impl Throttle {
         }
     }
 
-    /// Something could not be written: disk or quota is full, whatever the file system says is free.
+    /// Records that a write hit a full disk or quota, regardless of the reported free space.
     pub(crate) fn on_no_space(&self) {
         self.found_no_space.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that happened since the last call.
+    /// Returns whether a write failed for lack of space since the last call.
     pub(crate) fn take_no_space(&self) -> bool {
         self.found_no_space.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether writes that need space should be refused (D8).
+    /// Returns whether writes that need space should be rejected (D8).
     pub(crate) fn disk_is_low(&self) -> bool {
         self.disk_is_low.load(Ordering::Relaxed)
     }
 
-    /// Whether there is room for writes now. A quota does not show in the free space, but stops the log.
+    /// Returns whether there is currently space for writes. An exhausted quota does not show in the
+    /// free space, but it blocks the log.
     pub(crate) fn has_space(&self) -> bool {
         !self.disk_is_low() && !self.log_is_stuck.load(Ordering::Relaxed)
     }
@@ -129,22 +130,24 @@ impl Throttle {
         self.shortage_lasts.store(is_lasting, Ordering::Relaxed);
     }
 
-    /// Whether there has been no room for so long that others lead what they can lead.
+    /// Returns whether the shortage has lasted long enough for other processes to take over the
+    /// leaderships they can.
     pub(crate) fn shortage_lasts(&self) -> bool {
         self.shortage_lasts.load(Ordering::Relaxed)
     }
 
-    /// Whether there has been no room for writes for a while ([`crate::leader_priority`]).
+    /// Returns whether there has been no space for writes for some time
+    /// ([`crate::leader_priority`]).
     pub(crate) fn is_out_of_space(&self) -> bool {
         self.is_out_of_space.load(Ordering::Relaxed)
     }
 
-    /// Records why a maintenance job failed, or with `None` that such jobs work.
+    /// Records the error of a maintenance job, or clears it with `None`.
     pub(crate) fn on_maintenance(&self, is_brief: bool, failure: Option<String>) {
         self.maintenance_failures.lock()[usize::from(is_brief)] = failure;
     }
 
-    /// Returns why flushes or compactions fail at present.
+    /// Returns the error with which flushes or compactions currently fail, if any.
     pub(crate) fn maintenance_failure(&self) -> Option<String> {
         self.maintenance_failures
             .lock()

@@ -1,4 +1,4 @@
-//! The last events of each region that lives or lived here, in memory.
+//! An in-memory history of recent events for each current or former local region.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -8,25 +8,27 @@ use parking_lot::Mutex;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Event as ShardEvent, PeerRole, RegionChange};
 
-/// Events of one region; the oldest goes.
+/// Maximum number of events per region. At the limit, the oldest event is dropped.
 const EVENTS_MAX: usize = 64;
 
-/// Events of all regions; the region with the lowest id loses its own.
+/// Maximum number of events in total. At the limit, the events of the region with the lowest id are
+/// dropped.
 const ALL_EVENTS_MAX: usize = 65_536;
 
-/// Equal events within this time are counted, so that a flood of refusals pushes nothing out.
+/// Identical events within this time are merged into a count, so that a flood of refusals does not
+/// displace other events.
 const REPEAT_TIME: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The recent events of all regions.
 #[derive(Debug, Default)]
 pub struct Timeline {
-    /// The events by region, and their number.
+    /// The events by region, and their total number.
     regions: Mutex<(BTreeMap<GroupId, VecDeque<Event>>, usize)>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
-    /// On the monotonic clock.
+    /// The time of the first occurrence, on the monotonic clock.
     pub(crate) at: Duration,
     pub(crate) times: u64,
     pub(crate) kind: &'static str,

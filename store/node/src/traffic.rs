@@ -1,19 +1,18 @@
-//! What is read and written of one region, counted where it is served.
+//! Per-region read and write counters, updated where requests are served.
 //!
-//! Each region has counters of its own beside its entry in the directory: a request adds to them
-//! with four relaxed additions and no lock, and shares nothing with requests of other regions. They
-//! only rise. Whoever reports keeps what it saw last and tells the difference, so that two who look
-//! do not take from each other.
+//! Each region's directory entry has its own counters. A request updates them with a few relaxed
+//! atomic additions, takes no lock, and shares nothing with requests for other regions. The
+//! counters only increase. Each reporter keeps its last reading and reports the difference, so
+//! reporters do not interfere with each other.
 //!
-//! *Reads* are counted by whoever answers them, with the keys and bytes found. *Writes* are counted by
-//! the leader that proposed them, once they are applied there and confirmed: a write that was refused
-//! is no flow, and a write that every replica applies is counted once in the cluster, at the one
-//! place from which moving the leader or splitting the region would take it away. (Counted at apply
-//! by everybody, the load of a region would be seen three times, and a follower that catches up
-//! would look busy.)
+//! *Reads* are counted where they are served, with the keys and bytes found. *Writes* are counted
+//! by the leader that proposed them, once it has applied and confirmed them. A rejected write is
+//! not counted. An applied write is counted once in the cluster, on the store that a leader
+//! transfer or a split would relieve. (If every replica counted at apply, a region's load would
+//! appear three times, and a follower that is catching up would look busy.)
 //!
-//! While somebody watches a region, a bounded sample of what is asked for is kept, too
-//! ([`reservoir`]). Nobody watches regions with little load, for which this is one load of a flag.
+//! While a region is watched, a bounded sample of the requested keys is also kept ([`reservoir`]).
+//! Lightly loaded regions are not watched, so sampling costs them only one load of a flag.
 
 pub mod reservoir;
 
@@ -23,23 +22,23 @@ use parking_lot::Mutex;
 
 use reservoir::{Reservoir, Sample, Span};
 
-/// What was served of a region since it came to life here.
+/// The traffic served for a region since its local peer was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// Bytes of keys and values that answers held.
+    /// Bytes of keys and values returned in responses.
     pub bytes_read: u64,
-    /// Keys that were asked for or found by scans.
+    /// Number of keys requested or found by scans.
     pub keys_read: u64,
-    /// Bytes of commands that were confirmed.
+    /// Bytes of confirmed commands.
     pub bytes_written: u64,
-    /// Keys they wrote; a range that was deleted is one.
+    /// Number of keys written. A range deletion counts as one.
     pub keys_written: u64,
-    /// Requests for a key, or for a range of keys: a batch is as many as it names.
+    /// Number of requests for a key or a key range. Each element of a batch counts separately.
     pub requests: u64,
 }
 
 impl Flow {
-    /// What was added since an earlier look.
+    /// Returns the traffic added since an `earlier` reading.
     #[must_use]
     pub fn since(&self, earlier: &Flow) -> Flow {
         Flow {
@@ -51,7 +50,7 @@ impl Flow {
         }
     }
 
-    /// Both together.
+    /// Returns the sum of two flows.
     #[must_use]
     pub fn plus(&self, other: &Flow) -> Flow {
         Flow {
@@ -63,13 +62,13 @@ impl Flow {
         }
     }
 
-    /// All bytes that went in or out.
+    /// Returns the total number of bytes read and written.
     pub fn bytes(&self) -> u64 {
         self.bytes_read + self.bytes_written
     }
 }
 
-/// Counts what is served of one region.
+/// The traffic counters of one region.
 #[derive(Debug, Default)]
 pub struct Traffic {
     bytes_read: AtomicU64,
@@ -77,29 +76,29 @@ pub struct Traffic {
     bytes_written: AtomicU64,
     keys_written: AtomicU64,
     requests: AtomicU64,
-    /// Whether requests are to be sampled.
+    /// Whether requests should be sampled.
     is_watched: AtomicBool,
-    /// Locked for a sample only if nobody else holds it: which request is left out when two come at
-    /// once has nothing to do with its key.
+    /// The sampled requests. A request is skipped if the lock is contended, which does not bias the
+    /// sample because contention is independent of the key.
     samples: Mutex<Option<Reservoir>>,
 }
 
 impl Traffic {
-    /// Counts requests that were answered by so many keys and bytes.
+    /// Counts read requests and the keys and bytes that they returned.
     pub fn on_read(&self, requests: u64, keys: u64, bytes: u64) {
         self.requests.fetch_add(requests, Ordering::Relaxed);
         self.keys_read.fetch_add(keys, Ordering::Relaxed);
         self.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts a confirmed command that wrote so many keys, each a request of its own.
+    /// Counts a confirmed write command. Each of its keys counts as one request.
     pub fn on_write(&self, keys: u64, bytes: u64) {
         self.requests.fetch_add(keys, Ordering::Relaxed);
         self.keys_written.fetch_add(keys, Ordering::Relaxed);
         self.bytes_written.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// What was counted.
+    /// Returns the current values of the counters.
     pub fn flow(&self) -> Flow {
         Flow {
             bytes_read: self.bytes_read.load(Ordering::Relaxed),
@@ -110,12 +109,12 @@ impl Traffic {
         }
     }
 
-    /// Whether it is worth telling [`Traffic::sample`] what was asked for.
+    /// Returns whether the region is watched, so that callers should call [`Traffic::sample`].
     pub fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }
 
-    /// Notes what was asked for. Does nothing while nobody watches.
+    /// Offers the requested spans to the sample. Does nothing unless the region is watched.
     pub fn sample(&self, spans: impl IntoIterator<Item = Span>) {
         if let Some(mut samples) = self.samples.try_lock()
             && let Some(reservoir) = samples.as_mut()
@@ -126,13 +125,13 @@ impl Traffic {
         }
     }
 
-    /// Begins to watch, with an empty reservoir.
+    /// Starts sampling into an empty reservoir.
     pub fn watch(&self, reservoir: Reservoir) {
         *self.samples.lock() = Some(reservoir);
         self.is_watched.store(true, Ordering::Relaxed);
     }
 
-    /// Ends watching; the samples, unless nobody watched.
+    /// Stops sampling and returns the samples, or `None` if the region was not watched.
     pub fn unwatch(&self) -> Option<Vec<Sample>> {
         self.is_watched.store(false, Ordering::Relaxed);
         self.samples.lock().take().map(Reservoir::into_samples)
@@ -158,7 +157,7 @@ mod tests {
         assert_eq!((added.requests, added.bytes()), (3, 70));
         assert_eq!(second.since(&Flow::default()).requests, 5);
         assert_eq!(first.plus(&added), second);
-        // A region that was born anew since counts from its birth.
+        // The counters of a recreated region restart at zero.
         assert_eq!(first.since(&second), Flow::default());
     }
 

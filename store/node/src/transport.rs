@@ -1,16 +1,19 @@
-//! Traffic between the peers of Raft groups.
+//! The network transport between the peers of Raft groups.
 //!
-//! Each pair of processes has one stream of frames per direction; a frame carries messages of
-//! many groups under a checksum; heartbeats of the process itself go between frames, as long as
-//! groups sleep (`watch`). The sender's side of a stream (`connection`) owns a queue
-//! bounded in bytes, beyond which messages are dropped: Raft sends again. When a connection
-//! breaks, every shard is told at once. The receiver's side (`service`) checks who is there
-//! before it reads a frame (M12): same cluster, the right store, an incarnation and start number
-//! that are not outdated, and no copy of the directory that is registered (`crate::identity`).
-//! Snapshots travel on streams of their own (`snapshot`).
+//! Each pair of processes has one stream of frames per direction. A frame carries messages of many
+//! groups under one checksum. While groups hibernate, process-level heartbeats are sent between
+//! frames (`watch`). Snapshots use separate streams (`snapshot`).
 //!
-//! What needs no socket is public for the simulator, which sends what passes between stores through
-//! it: the bytes of messages, the seal of a frame, the checks of a hello.
+//! The sending side (`connection`) owns a queue that is bounded in bytes. Messages beyond the limit
+//! are dropped, since Raft retransmits them. When a connection breaks, every shard is notified
+//! immediately.
+//!
+//! The receiving side (`service`) verifies the sender before it reads a frame (M12). The cluster
+//! and store must match, the incarnation and start number must not be stale, and the sender must
+//! not run on a copy of the registered directory (`crate::identity`).
+//!
+//! The parts that need no socket are public, so that the simulator can use them for traffic between
+//! stores: message encoding, frame checksums and hello validation.
 
 mod codec;
 mod connection;
@@ -51,66 +54,70 @@ pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 pub(crate) use codec::size as message_size;
 use queue::PeerQueue;
 
-/// The wire format of frames and snapshots; another one is refused at the hello.
+/// The version of the wire format of frames and snapshots. A hello with another version is
+/// rejected.
 pub const WIRE_VERSION: u32 = 1;
 
-/// Largest encoded gRPC message between peers: a frame holds at least one message, an append at
-/// least one entry, and an entry at most the largest value with its surroundings.
+/// Maximum size of an encoded gRPC message between peers. A frame holds at least one message, an
+/// append at least one entry, and an entry up to the largest value plus overhead.
 const GRPC_BYTES_MAX: usize = 64 << 20;
 
-/// Where a store can be reached, and who it is.
+/// The address and identity of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     /// `host:port`, as the store advertises it.
     pub address: String,
-    /// The incarnation the store registered with, if known: another one is not that store.
+    /// The incarnation that the store registered with, if known. Any other incarnation is rejected.
     pub incarnation: Option<u64>,
-    /// The start number it last registered with, if known: a lower one is a copy of an old disk.
+    /// The start number that the store last registered with, if known. A lower one indicates an old
+    /// copy of its disk.
     pub start_number: Option<u64>,
-    /// The random number of the process that registered so; 0 if not known. It tells copies of a disk
-    /// apart.
+    /// The random number of the registered process; 0 if unknown. It distinguishes copies of a
+    /// disk.
     pub process: u64,
 }
 
-/// Knows where stores are: for a store, placement; for a placement member, its configuration.
+/// A source of store addresses. A store uses placement; a placement member uses its configuration.
 pub trait Resolver: Send + Sync + 'static {
-    /// The store's destination, `None` if it is not known or cannot be found out now. Called for
-    /// each connection, so it may ask somebody, within a second or so.
+    /// Returns the store's destination, or `None` if it is unknown or currently unavailable. It is
+    /// called for each connection, and may make a remote call that takes up to about a second.
     fn resolve(&self, store: StoreId) -> BoxFuture<'_, Option<Destination>>;
 
-    /// The certificates with which this process connects to others.
+    /// Returns the certificates with which this process connects to others.
     fn credentials(&self) -> tinykv_tls::Credentials {
         tinykv_tls::Credentials::default()
     }
 
-    /// Where this process is reached, `host:port`, if others may have nobody to ask; else empty.
+    /// Returns this process's `host:port` if others may be unable to resolve it, or else an empty
+    /// string.
     fn own_address(&self) -> String {
         String::new()
     }
 
-    /// Somebody who cannot be resolved has spoken, passed the checks, and said where it is reached.
+    /// Called when a store that cannot be resolved has passed the hello checks and announced its
+    /// address.
     fn introduced(&self, _store: StoreId, _destination: Destination) {}
 }
 
-/// Where what comes in goes to: the shards.
+/// The receiver of incoming messages and connection events, implemented by the shards.
 pub(crate) trait Sink: Send + Sync + 'static {
-    /// Messages of any groups.
+    /// Delivers messages for any number of groups.
     fn deliver(&self, messages: Vec<PeerMessage>);
-    /// The connection to the store broke; messages may be lost.
+    /// Reports that the connection to a store broke, so messages may have been lost.
     fn unreachable(&self, store: StoreId);
-    /// The store's process ended or was started anew.
+    /// Reports that a store's process has exited or restarted.
     fn dead(&self, store: StoreId);
-    /// A store that somebody wants to know about lives, as far as its heartbeats tell.
+    /// Reports that a watched store is alive, according to its heartbeats.
     fn fresh(&self, store: StoreId);
-    /// A store that was fresh is silent or was started anew.
+    /// Reports that a store that was alive has gone silent or restarted.
     fn lost(&self, store: StoreId);
-    /// Returns whether a shard has stopped working on what is delivered.
+    /// Returns whether a shard has stopped processing its input.
     fn is_stuck(&self, _now: Duration) -> bool {
         false
     }
 }
 
-/// The sending side. Cheap to clone.
+/// The sending side of the transport. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Transport {
     shared: Arc<Shared>,
@@ -118,7 +125,7 @@ pub(crate) struct Transport {
 
 struct Shared {
     identity: Identity,
-    /// What the data directory has seen, told in each hello.
+    /// The data directory's start history, sent in each hello.
     starts: Starts,
     resolver: Arc<dyn Resolver>,
     sink: Arc<dyn Sink>,
@@ -133,20 +140,20 @@ struct Shared {
 }
 
 impl Shared {
-    /// Counts and logs what is not taken; what the other side is told.
+    /// Counts and logs a rejection, and returns the status for the sender.
     fn refuse(&self, refused: Refused) -> Status {
         self.metrics.refused(refused.reason()).inc();
-        tracing::warn!("not taken from a peer: {refused}");
+        tracing::warn!("rejected a peer's message: {refused}");
         refused.status()
     }
 
-    /// The next element of a stream that comes in.
+    /// Receives the next element of an incoming stream.
     async fn next<T>(&self, stream: &mut Streaming<T>) -> Result<Option<T>, Status> {
         stream
             .message()
             .await
             .map_err(|status| match status.code() {
-                // Said by the decoder, which has read the length and nothing else.
+                // The decoder returns this code after reading only the length.
                 Code::OutOfRange => self.refuse(Refused::TooLarge),
                 _ => status,
             })
@@ -162,7 +169,7 @@ impl Transport {
         metrics: NodeMetrics,
         env: Arc<dyn Env>,
     ) -> Transport {
-        // The start number rises with each start, as a boot has to.
+        // A boot id must increase with each start, and the start number does.
         let boot = identity.start_number;
         Transport {
             shared: Arc::new(Shared {
@@ -182,7 +189,8 @@ impl Transport {
         }
     }
 
-    /// Queues messages to their stores, from any thread, without waiting.
+    /// Queues messages for their destination stores. It never blocks and may be called from any
+    /// thread.
     pub(crate) fn send(&self, messages: Vec<PeerMessage>) {
         for message in messages {
             let store = message.to.store;
@@ -190,43 +198,44 @@ impl Transport {
         }
     }
 
-    /// Closes all connections, in both directions. What is queued is lost, as in a crash.
+    /// Closes all connections in both directions. Queued messages are lost, as in a crash.
     pub(crate) fn stop(&self) {
         self.shared.stop.cancel();
     }
 
-    /// The tasks of all connections.
+    /// Returns the tasks of all connections.
     pub(crate) fn tasks(&self) -> Tasks {
         self.shared.tasks.clone()
     }
 
-    /// Whether the stream to a store is up, as far as this side knows; true for this store itself.
+    /// Returns whether the stream to a store is up, as far as this side knows. Always `true` for
+    /// this store.
     pub(crate) fn is_connected(&self, store: StoreId) -> bool {
         let here = StoreId(self.shared.identity.member_id);
         let queues = self.shared.queues.lock();
         store == here || queues.get(&store).is_some_and(|queue| queue.is_connected())
     }
 
-    /// A store that was started anew may be reached elsewhere, while its old address still leads to it
-    /// from here: clients would not reach what it leads.
+    /// Reconnects if a store's registered address has changed. After a restart its old address may
+    /// still work from here, although clients could not reach the regions that it leads.
     fn follow(&self, store: StoreId, address: &str) {
         if let Some(queue) = self.shared.queues.lock().get(&store) {
             queue.follow(address);
         }
     }
 
-    /// Stores that there is something to say to and that cannot be reached.
+    /// Returns the stores that this process has messages for but cannot reach.
     pub(crate) fn unreachable(&self) -> Vec<Unreachable> {
         self.shared.reach.lock().unreachable(self.shared.env.now())
     }
 
-    /// Messages dropped so far because a queue was full.
+    /// Returns the number of messages dropped because a queue was full.
     pub(crate) fn dropped(&self) -> u64 {
         let queues = self.shared.queues.lock();
         queues.values().map(|queue| queue.dropped()).sum()
     }
 
-    /// Messages sent so far, those included that were dropped or lost.
+    /// Returns the number of messages sent, including those that were dropped or lost.
     pub(crate) fn sent(&self) -> u64 {
         let queues = self.shared.queues.lock();
         queues.values().map(|queue| queue.pushed()).sum()

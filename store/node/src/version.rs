@@ -1,10 +1,11 @@
-//! The cluster version: which kinds of log entries, state, files and messages may be used.
+//! The cluster version, which determines the kinds of log entries, state, files and messages that
+//! may be used.
 //!
-//! Processes of two releases work side by side while a cluster is upgraded, and an operator may go
-//! back to the old release. So what only the new release can read is not written before every
-//! process can read it and none goes back. The version in force stands in the replicated state of
-//! placement; a cluster that is founded by processes of one release begins at the newest version they
-//! know, an older one stays where it is until an operator raises it
+//! Processes of two releases run side by side during an upgrade, and an operator may roll back to
+//! the old release. Data that only the new release can read is therefore not written until every
+//! process can read it and none can roll back. The active version is stored in placement's
+//! replicated state. A cluster created by processes of one release starts at the newest version
+//! they support. An existing cluster keeps its version until an operator raises it
 //! (`tinykv-ctl config set cluster_version N`).
 //!
 //! | version | first release | adds |
@@ -16,35 +17,35 @@
 //! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
 //! | 6 | the next one | log entries with tables that replace no value; the lag of placement's time |
 //!
-//! # How the version is raised
+//! # Raising the version
 //!
-//! Each member and each store says which versions it knows. Once all know the new one, each makes
-//! its data directory refuse programs that do not (`format` in the file `IDENTITY`), durably, and says
-//! so. Only then is the version raised in the log: no process that could misread what follows can be
-//! started any more.
+//! Each member and each store reports the versions that it supports. Once all support the new one,
+//! each durably marks its data directory to reject programs that do not (`format` in the file
+//! `IDENTITY`), and reports that it has done so. Only then is the version raised in the log. From
+//! that point, no process that could misread later data can start.
 //!
-//! # How to add the next version
+//! # Adding a version
 //!
 //! 1. Raise [`CLUSTER_VERSION_MAX`] by one and add a row to the table above.
-//! 2. Decoders read the new kind at once, whatever the version in force.
-//! 3. Encoders use it only at that version or above. A store asks `Told::cluster_version`, at
-//!    propose, never at apply; placement asks `State::cluster_version`, at apply, too.
-//! 4. What is in force never falls, so nothing has to be written back in the old form.
+//! 2. Make decoders read the new kind regardless of the active version.
+//! 3. Make encoders use it only at that version or above. A store checks `Told::cluster_version` at
+//!    propose, never at apply. Placement checks `State::cluster_version`, also at apply.
+//! 4. The active version never decreases, so nothing has to be converted back to the old form.
 //!
-//! Fields of protobuf messages that older processes may skip need no version.
+//! Protobuf fields that older processes can safely skip need no new version.
 
-/// The newest cluster version this program can work with.
+/// The newest cluster version that this program supports.
 pub const CLUSTER_VERSION_MAX: u32 = 6;
 
-/// The version of clusters that say nothing of one.
+/// The version of a cluster that has not recorded one.
 pub const CLUSTER_VERSION_MIN: u32 = 1;
 
-/// What a data directory says of cluster versions.
+/// The cluster versions recorded in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The version that was in force when this process last heard of it.
+    /// The active version, as last reported to this process.
     pub in_force: u32,
-    /// A program must know this one to be started on the directory. At least `in_force`.
+    /// The version that a program must support to start on the directory. At least `in_force`.
     pub required: u32,
 }
 

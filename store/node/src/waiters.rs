@@ -1,14 +1,14 @@
-//! Who waits for which answer. Owned by one shard thread; everybody in it is answered once.
+//! The pending requests of one shard thread. Each is answered exactly once.
 
 use std::collections::BTreeMap;
 
 use tinykv_replica::{Doubt, Outcome, Refusal, WaiterId};
 use tokio::sync::oneshot;
 
-/// Where the outcome of one request goes.
+/// The channel for the outcome of one request.
 pub(crate) type Reply<R> = oneshot::Sender<Outcome<R>>;
 
-/// The open requests of one shard.
+/// The pending requests of one shard.
 pub(crate) struct Waiters<R> {
     open: BTreeMap<WaiterId, Reply<R>>,
 }
@@ -20,8 +20,10 @@ impl<R> Waiters<R> {
         }
     }
 
+    /// Registers a waiter.
+    ///
     /// # Panics
-    /// When the id is taken: ids are never reused.
+    /// If the id is already registered. Ids are never reused.
     pub(crate) fn insert(&mut self, waiter: WaiterId, reply: Reply<R>) {
         let taken = self.open.insert(waiter, reply);
         assert!(taken.is_none(), "waiter {waiter:?} registered twice");
@@ -30,14 +32,15 @@ impl<R> Waiters<R> {
     /// Answers one waiter.
     ///
     /// # Panics
-    /// When nobody waits under this id: the core answered twice.
+    /// If no waiter has this id, which means that the core answered twice.
     pub(crate) fn answer(&mut self, waiter: WaiterId, outcome: Outcome<R>) {
         let reply = self.open.remove(&waiter);
         let reply = reply.unwrap_or_else(|| panic!("waiter {waiter:?} answered twice"));
         answer(reply, outcome);
     }
 
-    /// Answers everybody who is left when the thread ends. Their requests may be in the log.
+    /// Answers all remaining waiters as undetermined when the thread exits, because their requests
+    /// may be in the log.
     pub(crate) fn abandon(&mut self) {
         for reply in std::mem::take(&mut self.open).into_values() {
             answer(reply, Outcome::Undetermined(Doubt::ShuttingDown));
@@ -45,12 +48,12 @@ impl<R> Waiters<R> {
     }
 }
 
-/// Answers a request that never reached a shard: it has certainly not happened.
+/// Rejects a request that never reached a shard and therefore certainly had no effect.
 pub(crate) fn refuse<R>(reply: Reply<R>, refusal: Refusal) {
     answer(reply, Outcome::DefinitelyNot(refusal));
 }
 
 fn answer<R>(reply: Reply<R>, outcome: Outcome<R>) {
-    // The asker may be gone (its connection broke); then nobody is left to tell.
+    // The caller may be gone, for example because its connection broke.
     let _unheard = reply.send(outcome);
 }

@@ -1,4 +1,4 @@
-//! What shards give to the log's thread.
+//! The queue from the shards to the log thread.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tinykv_replica::LogWrite;
 use crate::throttle::Throttle;
 use crate::transport::message_size;
 
-/// What one run of a shard wants written.
+/// The log write produced by one run of a shard.
 pub(crate) struct WalWork {
     /// The number of the shard that waits for the token.
     pub(crate) shard: usize,
@@ -24,14 +24,14 @@ impl WalWork {
     }
 }
 
-/// Shards push, the log's thread takes what one sync is to cover. A shard never waits here; instead
-/// throttle lets nothing more in while the queue is longer than its limit, so that it exceeds the
-/// limit by one run of each shard at most.
+/// The queue that shards push to and from which the log thread takes one sync's worth of work.
+/// Shards never block on it. Instead, the throttle admits no new work while the queue is over its
+/// limit, so the queue exceeds the limit by at most one run of each shard.
 pub(crate) struct WalQueue {
     waiting: Mutex<Waiting>,
     wake: Condvar,
     throttle: Arc<Throttle>,
-    /// Bytes of what is taken at once. The log copies them twice to write them.
+    /// Maximum number of bytes taken at once. The log copies them twice to write them.
     taken_bytes_max: usize,
 }
 
@@ -41,10 +41,10 @@ struct Waiting {
     closed: bool,
 }
 
-/// What the thread finds.
+/// A batch of work taken from the queue.
 pub(crate) struct Taken {
     pub(crate) works: Vec<WalWork>,
-    /// Nothing more will come.
+    /// Whether the queue is closed, so that no more work will be pushed.
     pub(crate) closed: bool,
 }
 
@@ -65,8 +65,8 @@ impl WalQueue {
         self.wake.notify_one();
     }
 
-    /// What there is, as far as the limit allows, in the order it came; after `patience` at most, even
-    /// if nothing did.
+    /// Takes the queued work in order, up to the byte limit. If there is none, waits up to
+    /// `patience`.
     pub(crate) fn take(&self, patience: Duration) -> Taken {
         let mut waiting = self.waiting.lock();
         if waiting.works.is_empty() && !waiting.closed && !patience.is_zero() {
@@ -89,7 +89,7 @@ impl WalQueue {
         taken
     }
 
-    /// Waits this long, unless no shard will push any more; says whether that is so.
+    /// Waits up to `patience` for the queue to close, and returns whether it is closed.
     pub(crate) fn is_closed_after(&self, patience: Duration) -> bool {
         let mut waiting = self.waiting.lock();
         let is_open = |waiting: &mut Waiting| !waiting.closed;
@@ -97,7 +97,7 @@ impl WalQueue {
         waiting.closed
     }
 
-    /// Says that no shard will push any more.
+    /// Closes the queue. No shard may push afterwards.
     pub(crate) fn close(&self) {
         self.waiting.lock().closed = true;
         self.wake.notify_one();

@@ -1,9 +1,9 @@
-//! The thread that owns the writing half of the log: one write and one sync for all shards.
+//! The thread that owns the log's writer. It does one write and one sync for all shards.
 //!
-//! Promises leave from here, right after the sync that makes them true, and only then do the
-//! shards hear of it. A failed sync ends the process (D4). A full log, disk or quota, or a lack of
-//! descriptors, holds everything up until it has passed, which loses nothing because nothing was
-//! promised.
+//! Messages that promise durability are sent from this thread right after their sync, and only then
+//! are the shards notified. A failed sync terminates the process (D4). A full log, disk or quota,
+//! or a lack of descriptors, blocks all writes until it is resolved. That loses no data, because
+//! the blocked writes have not been acknowledged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,17 +24,17 @@ use crate::transport::Transport;
 use crate::transport::snapshot::SnapshotFiles;
 use crate::wal_queue::{WalQueue, WalWork};
 
-/// How often the log is maintained.
+/// Interval between rounds of log maintenance.
 const MAINTAIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The same of a log at rest: what else there may be to do in it begins with a record that is
-/// pushed, and that wakes the thread.
+/// The maintenance interval of an idle log. Any new work begins with a pushed record, which wakes
+/// the thread.
 const MAINTAIN_INTERVAL_AT_REST: Duration = Duration::from_secs(1);
-/// So many times in a row a log was maintained without need before it is at rest.
+/// Number of consecutive maintenance rounds without work after which the log counts as idle.
 const IDLE_ROUNDS: u32 = 3;
-/// How often a write that found no space is tried again.
+/// Interval between retries of a write that failed for lack of space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Everything the thread works with.
+/// The state of the log thread.
 pub(crate) struct WalThread {
     pub(crate) wal: Wal,
     pub(crate) queue: Arc<WalQueue>,
@@ -47,24 +47,25 @@ pub(crate) struct WalThread {
     pub(crate) spare: SpareSegment,
     pub(crate) fatal_errors: FatalErrors,
     pub(crate) metrics: NodeMetrics,
-    /// What kept the last maintenance from doing everything.
+    /// The reason the last maintenance round postponed some work, if it did.
     pub(crate) postponed: Option<String>,
-    /// Tells the shards.
+    /// The callback that notifies the shards.
     pub(crate) notify: Box<dyn Fn(Notice) + Send>,
 }
 
-/// What shards hear from the log.
+/// A notification from the log thread to the shards.
 pub(crate) enum Notice {
-    /// Everything that the shard with this number pushed up to the token is durable.
+    /// All writes that the shard with this number pushed up to the token are durable.
     Persisted(usize, PersistToken),
-    /// The logs of groups were cut, for the sake of its length.
+    /// These groups' logs were truncated to limit the size of the shared log.
     Cut(Vec<(GroupId, EntryId)>),
 }
 
-/// The thread ends: the failure is reported already, or the process ends anyway.
+/// A marker that the thread must exit. Either the failure has been reported, or the process is
+/// stopping anyway.
 struct Stopped;
 
-/// Whether the log needed its maintenance.
+/// Whether a maintenance round found work to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     Nothing,
@@ -72,7 +73,7 @@ enum Found {
 }
 
 impl WalThread {
-    /// Works until the queue is closed and empty.
+    /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
         let mut maintained = self.env.now();
         let mut idle_rounds = 0;
@@ -129,7 +130,7 @@ impl WalThread {
         Ok(())
     }
 
-    /// Appends; waits for space as long as there is none.
+    /// Appends the batch, waiting as long as there is no space.
     fn append(&mut self, merged: &mut Merged) -> Result<(), Stopped> {
         let mut stuck = false;
         let outcome = loop {
@@ -147,7 +148,8 @@ impl WalThread {
         outcome
     }
 
-    /// Syncs; as long as there is no space for what was appended, the log keeps it and tries again.
+    /// Syncs the log. While there is no space, the log keeps the appended records and the sync is
+    /// retried.
     fn sync(&mut self) -> Result<(), Stopped> {
         let mut stuck = false;
         while let Err(error) = self.wal.sync() {
@@ -163,7 +165,8 @@ impl WalThread {
         Ok(())
     }
 
-    /// Whether the log can wait for what failed; `stuck` says whether it does so already.
+    /// Returns `Ok` if the error is transient, so that the caller should retry. `stuck` tracks
+    /// whether the log is already waiting.
     fn on_failure(&self, error: &WalError, stuck: &mut bool) -> Result<(), Stopped> {
         if !error.is_passing() {
             return Err(self.stop(error));
@@ -179,17 +182,17 @@ impl WalThread {
     }
 
     fn wait_begins(&self, error: &WalError) {
-        tracing::warn!("the log waits: {error}");
+        tracing::warn!("log writes are blocked: {error}");
         self.throttle.set_log_is_stuck(true);
     }
 
     fn wait_ends(&self) {
         self.throttle.set_log_is_stuck(false);
-        tracing::info!("the log goes on");
+        tracing::info!("log writes have resumed");
     }
 
-    /// What frees space stands behind what waits for it: flushes let the shards cut their logs,
-    /// and those cuts are records that come through the queue. They are written ahead of their turn.
+    /// Frees log space by writing queued truncation records out of order. Flushes let the shards
+    /// truncate their logs, but those records are queued behind the write that needs the space.
     fn make_room(&mut self, merged: &mut Merged) -> Result<(), Stopped> {
         self.maintain()?;
         let taken = self.queue.take(RETRY_INTERVAL);
@@ -212,9 +215,10 @@ impl WalThread {
         Ok(())
     }
 
-    /// Recycles what is not needed any more; a log that is too long has the engine flush.
+    /// Recycles unneeded segments, and triggers an engine flush if the log is too long.
     fn maintain(&mut self) -> Result<Found, Stopped> {
-        // Where space is short, the log fills its segment itself: two files could each get half of what is left.
+        // If space is low, the log fills its segment itself. Otherwise two files could each get
+        // half of the remaining space.
         if self.spare.take_back(&mut self.wal).is_ok() && self.throttle.has_space() {
             self.spare.give_out(&mut self.wal, &self.pool);
         }
@@ -232,7 +236,7 @@ impl WalThread {
                 }
                 if maintenance.postponed != self.postponed {
                     if let Some(reason) = &maintenance.postponed {
-                        tracing::warn!("the log's maintenance goes on later: {reason}");
+                        tracing::warn!("log maintenance is postponed: {reason}");
                     }
                     self.postponed = maintenance.postponed;
                 }
@@ -266,12 +270,12 @@ impl WalThread {
     }
 }
 
-/// Work of all shards as one.
+/// The combined work of all shards.
 #[derive(Default)]
 struct Merged {
     batch: Batch,
     messages: Vec<tinykv_replica::PeerMessage>,
-    /// The newest token of each shard: it stands for all before it.
+    /// The newest token of each shard, which also covers all earlier ones.
     tokens: BTreeMap<usize, PersistToken>,
 }
 
@@ -294,7 +298,7 @@ impl Merged {
     }
 }
 
-/// Snapshots whose files nobody needs once the batch is durable.
+/// Returns the snapshots whose files can be removed once the batch is durable.
 fn installed_snapshots(batch: &Batch) -> Vec<SnapshotHandle> {
     let payloads = batch.records.iter().filter_map(|record| match record {
         Record::Installed { payload, .. } => Some(payload),

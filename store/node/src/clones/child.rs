@@ -18,12 +18,12 @@ use crate::memory::BUDGET_MIN;
 
 const FLAGS: &str = "FLAGS";
 
-/// The flags that stay the same in all starts.
+/// The flags that a clone keeps across restarts.
 #[derive(Debug, Default)]
 pub(super) struct Flags(BTreeMap<String, String>);
 
 impl Flags {
-    /// Also returns listeners, which keep the ports from others.
+    /// Chooses a clone's addresses. Also returns listeners that keep the chosen ports reserved.
     pub(super) fn choose(
         parent: &Parent,
         request: &ManageRequest,
@@ -59,7 +59,7 @@ impl Flags {
         let text = read_checked(OsEnv::shared().as_ref(), dir, FLAGS)?.unwrap_or_default();
         let unfinished = |_| {
             Failure::storage(format!(
-                "{} is no whole clone: remove it with `clone delete`",
+                "{} is an incomplete clone: remove it with `clone delete`",
                 dir.display()
             ))
         };
@@ -76,7 +76,8 @@ impl Flags {
     }
 }
 
-/// Starts this program again. The child ends with the calling thread, which has to be one of the runtime's workers.
+/// Starts this program as a clone's process. The child is killed when the calling thread exits, so
+/// the caller must run on one of the runtime's worker threads.
 pub(super) fn start(parent: &Parent, dir: &Path) -> Result<Child, Failure> {
     let flags = Flags::load(dir)?;
     let log = File::options()
@@ -85,7 +86,7 @@ pub(super) fn start(parent: &Parent, dir: &Path) -> Result<Child, Failure> {
         .open(dir.join("log"))
         .map_err(Failure::storage)?;
     let mut own = std::env::args_os();
-    // The file of this program may have been replaced by an upgrade.
+    // An upgrade may have replaced the executable on disk.
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0(own.next().unwrap_or_default())
@@ -128,7 +129,7 @@ pub(super) fn start(parent: &Parent, dir: &Path) -> Result<Child, Failure> {
         .map_err(|error| Failure::other(format!("cannot start the clone's process: {error}")))
 }
 
-/// Removes a clone's directory so that no half of it can be started.
+/// Removes a clone's directory. `FLAGS` is removed first, so a partly removed clone cannot start.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     let results = [fs::remove_file(dir.join(FLAGS)), fs::remove_dir_all(dir)];
     let mut errors = results.into_iter().filter_map(Result::err);

@@ -1,4 +1,5 @@
-//! The bytes of one connection, and what ends it early: another needs its place, or it shows no identity.
+//! The byte stream of one connection. It is closed early if another connection needs its slot, or
+//! if the caller does not authenticate in time.
 
 use std::io;
 use std::pin::Pin;
@@ -19,41 +20,41 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use super::{Occupied, Place};
 use crate::security::{Accepted, Denial, Guard, STRANGER_BYTES_MAX, STRANGER_TIME_MAX, Session};
 
-/// A connection that has a place.
+/// A connection that holds a slot.
 pub(crate) struct Connection {
     accepted: Accepted,
     origin: Arc<Origin>,
     _occupied: Occupied,
-    /// Resolves when another needs the place; `None` once it is not silent any more.
+    /// Resolves when another connection needs the slot; `None` once this connection is not silent.
     closed: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     standing: Standing,
 }
 
 enum Standing {
-    /// It has no identity yet. The future tells whether it showed one in time.
+    /// The caller has not authenticated yet. `verdict` resolves to whether it did so in time.
     Stranger {
         bytes_read: usize,
         verdict: BoxFuture<'static, bool>,
     },
-    /// It has an identity, or needs none.
+    /// The caller has authenticated, or does not need to.
     Known,
     Expired,
 }
 
-/// The connection that a request came by.
+/// The connection on which a request arrived.
 pub(crate) struct Origin {
     pub(super) addresses: TcpConnectInfo,
     pub(super) place: Arc<Place>,
-    /// The caller by its certificate.
+    /// The caller, as identified by its certificate.
     pub(super) session: Session,
     pub(super) login: Mutex<Option<LastLogin>>,
-    /// Cancelled by the first request with an identity.
+    /// Cancelled by the first authenticated request.
     pub(super) identified: CancellationToken,
-    /// Calls of gRPC's health service that came without an identity.
+    /// Number of unauthenticated calls to gRPC's health service.
     pub(super) health_calls: AtomicUsize,
 }
 
-/// The latest header `authorization` of a connection, and its verdict under a revision of the policy.
+/// A connection's latest `authorization` header, with its verdict and the policy revision used.
 pub(super) struct LastLogin {
     pub(super) header: HeaderValue,
     pub(super) revision: u64,
@@ -97,7 +98,8 @@ impl Connection {
         })
     }
 
-    /// Fails once a stranger's time is over. Writes ask, too: a stranger may stop reading.
+    /// Returns an error once the authentication deadline has passed. Writes check this too, because
+    /// an unauthenticated client may stop reading.
     fn check_standing(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if let Standing::Stranger { verdict, .. } = &mut self.standing {
             match verdict.as_mut().poll(context) {
@@ -147,7 +149,7 @@ impl AsyncRead for Connection {
             return stream.poll_read(context, buffer);
         };
         if *bytes_read >= STRANGER_BYTES_MAX {
-            // The verdict wakes it.
+            // The task is woken when `verdict` resolves.
             return Poll::Pending;
         }
         let room = buffer.remaining().min(STRANGER_BYTES_MAX - *bytes_read);

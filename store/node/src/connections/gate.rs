@@ -1,4 +1,4 @@
-//! Every request passes here before its body is read: it needs an identity, a right and a place.
+//! Checks each request's identity, permission and connection slot before its body is read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,13 +22,15 @@ use crate::memory::Memory;
 use crate::security::rules::Need;
 use crate::security::{Denial, Session};
 
-/// How long a request waits unread while memory is short.
+/// Maximum time that a request waits unread while memory is low.
 const UNREAD_TIME_MAX: Duration = Duration::from_millis(800);
 
-/// Calls of gRPC's health service on a connection without an identity: each may stay open with its buffers.
+/// Maximum number of gRPC health calls on an unauthenticated connection. Each call may stay open
+/// and hold buffers.
 const HEALTH_CALLS_MAX: usize = 16;
 
-/// Hands the requests that may pass to the services, each with its [`Session`] as an extension.
+/// A service that forwards permitted requests to the router, each with its [`Session`] as an
+/// extension.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     pub(crate) router: Router,
@@ -61,7 +63,7 @@ impl Service<Request<Body>> for Gate {
                 Ok(None) => return Ok(unknown_path(headers)),
                 Err(denial) => return Ok(denied(denial, headers)),
             };
-            // A stranger stays silent, so it is the first to lose its place.
+            // An unauthenticated connection stays silent, so it is the first to lose its slot.
             if session.check_known().is_ok() && !origin.place.allows(path) {
                 origin.place.connections.refused.inc();
                 return Ok(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
@@ -69,7 +71,7 @@ impl Service<Request<Body>> for Gate {
             if let Some(memory) = short.filter(|_| Purpose::of(path) == Purpose::Client) {
                 Box::pin(memory.settled(UNREAD_TIME_MAX)).await;
             }
-            // Where tonic looks for the address of the caller.
+            // tonic reads the caller's address from this extension.
             request.extensions_mut().insert(origin.addresses.clone());
             request.extensions_mut().insert(session);
             router.call(request).await
@@ -78,7 +80,7 @@ impl Service<Request<Body>> for Gate {
 }
 
 impl Origin {
-    /// The caller of a request; `None` if the path has no rule.
+    /// Authorises a request and returns its caller, or `None` if the path has no rule.
     async fn authorize(&self, path: &str, headers: &HeaderMap) -> Result<Option<Session>, Denial> {
         if !self.session.guard().has_tls() && self.session.guard().is_open() {
             return Ok(Some(self.session.clone()));
@@ -112,7 +114,7 @@ impl Origin {
             .filter(|it| it.header.as_bytes().ct_eq(value.as_bytes()).into());
         match same.map(|it| (&it.verdict, it.revision == revision)) {
             Some((Ok(session), _)) if session.check_known().is_ok() => return Ok(session.clone()),
-            // The same wrong secret again is no new guess.
+            // Repeating the same wrong secret does not count as a new guess.
             Some((Err(Denial::WrongSecret), true)) => {
                 return Err(self.session.refused("login", Denial::WrongSecret));
             }
@@ -132,7 +134,7 @@ impl Origin {
     }
 }
 
-/// `UNIMPLEMENTED` for gRPC, 404 for other clients.
+/// Returns the response for an unknown path: `UNIMPLEMENTED` for gRPC, 404 for other clients.
 pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
     match is_grpc(headers) {
         true => Status::unimplemented("").into_http(),

@@ -1,21 +1,21 @@
-//! Which connections have a place, and which give theirs up. Without I/O.
+//! Accounting and eviction of connection slots, without I/O.
 
 use std::collections::BTreeMap;
 
 use tokio_util::sync::CancellationToken;
 
-/// What the path of a request says about the connection it came by.
+/// The purpose of a connection, inferred from the path of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A process of the cluster.
     Peer,
     /// A client that reads or writes.
     Client,
-    /// Short questions of operators, monitors and new stores: always answered.
+    /// A short query from an operator, a monitor or a new store. It is always served.
     Question,
 }
 
-/// Calls that only processes of the cluster make, by the beginning of their paths.
+/// Path prefixes of the calls that only processes of the cluster make.
 const OF_PEERS: [&str; 8] = [
     "/tinykv.peer.",
     "/tinykv.placement.Members/",
@@ -27,7 +27,7 @@ const OF_PEERS: [&str; 8] = [
     "/pdpb.PD/ReportBatchSplit",
 ];
 
-/// Calls that read and write keys.
+/// Path prefixes of the calls that read and write keys.
 const OF_CLIENTS: [&str; 2] = ["/tikvpb.Tikv/", "/tinykv.store."];
 
 impl Purpose {
@@ -41,7 +41,7 @@ impl Purpose {
     }
 }
 
-/// What a connection is known to be.
+/// The current classification of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Silent,
@@ -49,14 +49,14 @@ pub(super) enum Kind {
     Peer,
 }
 
-/// How many places are taken, by whom.
+/// The number of occupied slots, by kind of connection.
 #[derive(Debug)]
 pub(super) struct Places {
     peers_max: usize,
     clients_max: usize,
     pub(super) peers: usize,
     pub(super) clients: usize,
-    /// In the order they came; cancelled to close them.
+    /// The silent connections, oldest first. Cancelling a token closes its connection.
     pub(super) silent: BTreeMap<u64, CancellationToken>,
     last: u64,
 }
@@ -73,7 +73,8 @@ impl Places {
         }
     }
 
-    /// Takes a connection in, if there is a place or a silent one gives its own up.
+    /// Admits a connection and returns its id, evicting a silent connection if necessary. Returns
+    /// `None` if no slot is available.
     pub(super) fn admit(&mut self, closed: CancellationToken) -> Option<u64> {
         let taken = self.peers + self.clients + self.silent.len();
         if taken >= self.peers_max + self.clients_max && !self.close_silent() {
@@ -84,7 +85,7 @@ impl Places {
         Some(self.last)
     }
 
-    /// Closes the silent connection that came first.
+    /// Closes the oldest silent connection. Returns whether there was one.
     pub(super) fn close_silent(&mut self) -> bool {
         let oldest = self.silent.pop_first();
         oldest.is_some_and(|(_, closed)| {
@@ -93,14 +94,15 @@ impl Places {
         })
     }
 
-    /// What a connection is after a request, and whether the request is served.
+    /// Reclassifies a connection for a request. Returns the new kind and whether to serve the
+    /// request.
     pub(super) fn settle(&mut self, id: u64, kind: Kind, purpose: Purpose) -> (Kind, bool) {
         let is_being_closed = kind == Kind::Silent && !self.silent.contains_key(&id);
         let next = match purpose {
             _ if is_being_closed => return (kind, purpose != Purpose::Client),
             Purpose::Peer if self.peers < self.peers_max => Kind::Peer,
             _ if kind == Kind::Client || self.clients < self.clients_max => Kind::Client,
-            // It keeps its place for as long as nothing else needs it.
+            // The connection stays silent and keeps its slot until another one needs it.
             _ => return (kind, purpose != Purpose::Client),
         };
         self.leave(id, kind);

@@ -1,4 +1,4 @@
-//! What stands in the file `IDENTITY` beside the identity, and changes while a process runs.
+//! The part of the file `IDENTITY` that changes while a process runs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,24 +11,24 @@ use super::starts::Starts;
 use super::{Identity, write};
 use crate::version::{CLUSTER_VERSION_MIN, Versions};
 
-/// What stands in the file.
+/// The mutable fields of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) versions: Versions,
     pub(super) starts: Starts,
 }
 
-/// The changing part of the file `IDENTITY`. What is returned is durable.
+/// The mutable part of the file `IDENTITY`. Its getters return only durable values.
 #[derive(Debug)]
 pub struct IdentityRecord {
     env: Arc<dyn Env>,
     dir: PathBuf,
-    /// What stands in the file; held while it is written.
+    /// The file's current contents. The lock is held while the file is written.
     written: Mutex<(Option<Identity>, Content)>,
 }
 
 impl IdentityRecord {
-    /// The record as the last process left it.
+    /// Creates the record from the contents that the previous process left.
     pub(super) fn new(env: Arc<dyn Env>, dir: &Path, content: Content) -> IdentityRecord {
         IdentityRecord {
             env,
@@ -37,42 +37,41 @@ impl IdentityRecord {
         }
     }
 
-    /// The directory.
+    /// Returns the path of the data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The starts that the directory has seen, this one last.
+    /// Returns the directory's start history, which ends with the current start.
     pub fn starts(&self) -> Starts {
         self.written.lock().1.starts.clone()
     }
 
-    /// Placement let this start in: no earlier one counts any more. Waits for the disk.
+    /// Drops the earlier starts after placement has admitted the current one. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The file cannot be written; nothing is changed, and nothing is lost by that: the next start tells
-    /// of the earlier ones as well.
+    /// The file cannot be written. The record is then unchanged, which is harmless: the next start
+    /// also reports the earlier ones.
     pub fn confirm_start(&self) -> io::Result<()> {
         self.change(|content| content.starts.forget_earlier())
     }
 
-    /// Notes that placement let this start in, on a thread that may wait for the disk. A failure is logged.
+    /// Records on a blocking thread that placement has admitted this start. A failure is logged.
     pub async fn on_let_in(self: &Arc<Self>) {
         let record = Arc::clone(self);
         match tokio::task::spawn_blocking(move || record.confirm_start()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!("that this start was let in is not written: {error}"),
-            Err(error) => tracing::warn!("that this start was let in was not written: {error}"),
+            Ok(Err(error)) => tracing::warn!("cannot record this start's admission: {error}"),
+            Err(error) => tracing::warn!("cannot record this start's admission: {error}"),
         }
     }
 
-    /// What the directory says of cluster versions.
+    /// Returns the cluster versions recorded in the directory.
     pub fn versions(&self) -> Versions {
         self.written.lock().1.versions
     }
 
-    /// From now on only programs that know this version are started on the directory. Waits for the
-    /// disk.
+    /// Restricts the directory to programs that support `version`. Blocks on disk I/O.
     ///
     /// # Errors
     /// The file cannot be written; nothing is changed.
@@ -80,7 +79,7 @@ impl IdentityRecord {
         self.raise(CLUSTER_VERSION_MIN, version)
     }
 
-    /// This version is in force. Waits for the disk.
+    /// Records `version` as the active cluster version. Blocks on disk I/O.
     ///
     /// # Errors
     /// The file cannot be written; nothing is changed.
@@ -110,7 +109,7 @@ impl IdentityRecord {
         Ok(())
     }
 
-    /// Writes down that a process was started under this identity.
+    /// Persists a new start under this identity.
     pub(super) fn begin(&self, identity: Identity) -> io::Result<()> {
         let mut written = self.written.lock();
         let mut content = written.1.clone();

@@ -1,57 +1,58 @@
-//! Which starts a data directory has seen, so that two copies of it are told apart (D9).
+//! The start history of a data directory, which distinguishes copies of it (D9).
 //!
-//! A directory may be copied, and both copies started: one identity twice, of which one has forgotten
-//! what the other promises. The start number alone does not tell them apart, for each start on either
-//! raises its own. So each process draws a random number, and writes it into its directory beside the
-//! start number before anybody hears of it. Placement remembers both of the last start that it let in.
-//! The next one is let in if its directory has seen that very start: [`Starts::follows`]. A copy that
-//! was made before has not, and never will.
+//! If a directory is copied and both copies are started, two processes share one identity, and each
+//! is unaware of the other's promises. The start number alone cannot distinguish them, because each
+//! copy increments its own. Each process therefore generates a random number and persists it with
+//! the start number before contacting any other process. Placement stores both numbers of the last
+//! start that it admitted. It admits the next start only if that directory's history contains the
+//! stored start: [`Starts::follows`]. A copy made before that start never contains it.
 //!
-//! * The start that belongs to a directory is never refused, whenever its process is killed and whatever
-//!   answer is lost: what placement may have heard was written down first, and is kept until placement
-//!   has let in a later start.
-//! * A directory keeps at most [`STARTS_MAX`] starts. Past them, which takes as many starts in a row that
-//!   placement never answered, further ones share the last random number: copies that are made then are
-//!   told apart by their start numbers alone.
-//! * Where one side does not say, because it runs an old release, start numbers alone count, too.
+//! * A start on the legitimate directory is never rejected, whenever its process is killed and
+//!   whichever response is lost. Each start is persisted before placement can learn of it, and is
+//!   kept until placement has admitted a later one.
+//! * A directory keeps at most [`STARTS_MAX`] starts. Reaching the limit takes that many
+//!   consecutive starts without a response from placement. Further starts share the last random
+//!   number, so copies made then are distinguished by their start numbers alone.
+//! * If one side runs an old release that sends no history, only start numbers are compared.
 //!
-//! Other processes apply the same rule to each connection, so a copy is heard by nobody even before
-//! placement has refused it.
+//! Other processes apply the same rule to each connection, so they reject a copy even before
+//! placement does.
 
 use serde::{Deserialize, Serialize};
 use tinykv_proto::metapb;
 
-/// Starts that a directory keeps.
+/// Maximum number of starts that a directory keeps.
 pub const STARTS_MAX: usize = 64;
 
 /// One start of a process on a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
-    /// Its start number: 1 for the first, and higher by one for each further one.
+    /// The start number: 1 for the first start, incremented by each later one.
     pub number: u64,
-    /// The random number that its process drew; 0: not known.
+    /// The random number that the process generated; 0 if unknown.
     pub process: u64,
 }
 
-/// The starts on a data directory since the last one that placement is known to have let in, and that
-/// one. The oldest first, without gaps; empty if the process does not tell.
+/// The starts on a data directory, from the last one that placement is known to have admitted. They
+/// are ordered oldest first, without gaps. The list is empty if the process reports no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Starts(Vec<Start>);
 
 impl Starts {
-    /// The start of the process that tells.
+    /// Returns the most recent start, which is that of the reporting process.
     pub fn last(&self) -> Start {
         self.0.last().copied().unwrap_or_default()
     }
 
-    /// All of them, the oldest first.
+    /// Iterates over the starts, oldest first.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Start> {
         self.0.iter().copied()
     }
 
-    /// Whether the last start belongs to a directory that has seen the one that is `known`: it is the same
-    /// or a later one, and not one on a copy. Without a way to tell it is believed.
+    /// Returns whether this history includes the start `known`, so that its last start is that
+    /// start or a successor, and not one on a copy. Returns `true` if there is too little
+    /// information to decide.
     pub fn follows(&self, known: Start) -> bool {
         let Some(first) = self.0.first() else {
             return true;
@@ -64,20 +65,21 @@ impl Starts {
         same.is_some_and(|start| start.process == known.process)
     }
 
-    /// Adds the start of a process that drew this number.
+    /// Appends a start with the process's random number, unless the history is full.
     pub fn begin(&mut self, number: u64, process: u64) {
         if self.0.len() < STARTS_MAX {
             self.0.push(Start { number, process });
         }
     }
 
-    /// Placement let the last start in: it will not remember an earlier one again.
+    /// Drops all starts but the last. Once placement has admitted it, the earlier ones are not
+    /// needed.
     pub fn forget_earlier(&mut self) {
         let earlier = self.0.len().saturating_sub(1);
         self.0.drain(..earlier);
     }
 
-    /// As they travel.
+    /// Converts the history to its protobuf form.
     pub fn to_proto(&self) -> Vec<metapb::ProcessStart> {
         let starts = self.iter();
         let starts =
@@ -85,7 +87,7 @@ impl Starts {
         starts.collect()
     }
 
-    /// What a process told. Of too many the latest count.
+    /// Converts a history from its protobuf form, keeping only the latest starts if it is too long.
     pub fn from_proto(told: &[metapb::ProcessStart]) -> Starts {
         let latest = &told[told.len().saturating_sub(STARTS_MAX)..];
         latest.iter().map(Start::from).collect()

@@ -1,4 +1,4 @@
-//! Directories that are new, ours, somebody else's, or broken.
+//! Tests of new, existing, foreign and damaged data directories.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What happens at the limits.
+//! Tests of the inbox's limits.
 
 use bytes::Bytes;
 use tinykv_raft::{

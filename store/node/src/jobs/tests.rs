@@ -102,7 +102,7 @@ impl Bench {
         }
     }
 
-    /// From now on so many bytes more fit on the disk.
+    /// Limits the disk's remaining space to `bytes`.
     fn leave_space(&self, bytes: u64) {
         self.env.set_capacity(Some(u64::MAX));
         let free = self.env.shared().available_space(Path::new("store"));
@@ -214,7 +214,7 @@ fn installation() -> SnapshotInstall {
     }
 }
 
-/// What came of an installation, of which the shard heard once or not yet.
+/// Returns the installation result that the shard received, or `None` if there is none yet.
 fn outcome(heard: &[Event]) -> Option<Result<(), InstallError>> {
     match heard {
         [] => None,

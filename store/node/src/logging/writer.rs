@@ -1,8 +1,8 @@
-//! Log lines leave through a thread of their own.
+//! Writes log lines on a dedicated thread.
 //!
-//! A pipe may be closed, a disk full, a reader asleep: whatever becomes of a line, the thread that
-//! logged it goes on at once. Lines that cannot be written, or for which the queue has no room, are
-//! counted and left out.
+//! Logging never blocks the calling thread, even if a pipe is closed, the disk is full or the
+//! reader is stalled. Lines that cannot be written or do not fit in the queue are counted and
+//! dropped.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -14,22 +14,22 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that may wait …
+/// Maximum number of queued lines.
 const LINES_MAX: usize = 16 << 10;
-/// … and their bytes.
+/// Maximum total size of the queued lines, in bytes.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Where the log goes.
+/// The destination of the log.
 #[derive(Debug)]
 pub(super) enum Target {
     /// Standard error.
     StandardError,
-    /// A file that is appended to.
+    /// A file opened for appending.
     File(PathBuf, File),
 }
 
 impl Target {
-    /// A file, created if there is none.
+    /// Opens a file for appending, creating it if necessary.
     pub(super) fn open(path: PathBuf) -> io::Result<Target> {
         let file = OpenOptions::new().append(true).create(true).open(&path)?;
         Ok(Target::File(path, file))
@@ -42,7 +42,7 @@ impl Target {
         }
     }
 
-    /// The file that has the name now: log rotation renames the old one.
+    /// Reopens the file by its path, because log rotation renames the old file.
     fn reopen(&mut self) -> io::Result<()> {
         if let Target::File(path, _) = self {
             *self = Target::open(path.clone())?;
@@ -54,11 +54,11 @@ impl Target {
 enum Job {
     Line(Vec<u8>),
     Reopen,
-    /// Answered once everything before it is written.
+    /// A flush request, acknowledged once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// Takes lines from any thread. Clones are the same queue.
+/// A queue that accepts log lines from any thread. Clones share the queue.
 #[derive(Clone, Debug)]
 pub(super) struct Lines {
     jobs: SyncSender<Job>,
@@ -68,7 +68,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Starts the thread.
+    /// Starts the writer thread for `target`.
     pub(super) fn to(target: Target) -> io::Result<Lines> {
         let (jobs, queue) = sync_channel(LINES_MAX);
         let lines = Lines {
@@ -90,27 +90,27 @@ impl Lines {
         Ok(lines)
     }
 
-    /// Whether they go to a file.
+    /// Returns whether the lines go to a file.
     pub(super) fn is_file(&self) -> bool {
         self.is_file
     }
 
-    /// Lines that were not written.
+    /// Returns the number of dropped lines.
     pub(super) fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Opens the log file anew.
+    /// Requests that the log file be reopened.
     pub(super) fn reopen(&self) {
-        // A full queue means that nothing can be written: there is nothing to gain.
+        // A full queue means that the writer is blocked, so reopening would not help.
         let _ = self.jobs.try_send(Job::Reopen);
     }
 
-    /// Waits until everything so far is written, but not longer than `patience`.
+    /// Waits up to `patience` for all queued lines to be written.
     pub(super) fn flush(&self, patience: Duration) {
         let (done, written) = sync_channel(1);
         if self.jobs.try_send(Job::Flush(done)).is_ok() {
-            // What is not written by now is lost with the process.
+            // Lines still queued after the timeout are lost when the process exits.
             let _ = written.recv_timeout(patience);
         }
     }
@@ -125,7 +125,7 @@ impl Lines {
     }
 }
 
-/// Each event is one `write`.
+/// Each event arrives as one `write` call.
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);
@@ -145,12 +145,12 @@ impl<'a> MakeWriter<'a> for Lines {
     }
 }
 
-/// The thread's side.
+/// The state of the writer thread.
 struct Writer {
     target: Target,
     waiting_bytes: Arc<AtomicUsize>,
     lost: Arc<AtomicU64>,
-    /// Whether the last line was written in part.
+    /// Whether the last line was only partly written.
     is_torn: bool,
 }
 
@@ -166,11 +166,11 @@ impl Writer {
                 }
                 Job::Reopen => match self.target.reopen() {
                     Ok(()) => self.is_torn = false,
-                    // It stays with the file that it has.
-                    Err(error) => tracing::warn!("cannot open the log file anew: {error}"),
+                    // Keep writing to the old file.
+                    Err(error) => tracing::warn!("cannot reopen the log file: {error}"),
                 },
                 Job::Flush(done) => {
-                    // The one that asked may have gone.
+                    // The caller may have timed out.
                     let _ = done.try_send(());
                 }
             }

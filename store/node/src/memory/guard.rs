@@ -1,9 +1,9 @@
-//! Holds back requests while the process takes more memory than it has.
+//! Delays requests while the process is close to its memory budget.
 //!
-//! The shares bound what is counted; this bounds the rest, by looking at what the process really
-//! takes. While that is near the budget, one large request of clients is served at a time, or small ones
-//! that are no larger together, and the others wait: so memory cannot grow much further, and work goes on
-//! even if nothing shrinks.
+//! The shares limit the memory that is accounted for. This module limits the rest by monitoring
+//! resident memory. Near the budget, the process serves one large client request at a time, or
+//! small ones of the same total size, and the others wait. Memory then cannot grow much further,
+//! and requests make progress even if usage never drops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,39 +19,39 @@ use crate::spawn::Tasks;
 
 use super::{Shares, allocator};
 
-/// Time between two looks.
+/// Interval between two samples of resident memory.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What is left when requests begin to wait: those under way take more yet, and a container counts the
-/// program itself and the buffers of its sockets, too.
+/// Minimum unused budget at which requests start to wait, in bytes. Requests in flight still
+/// allocate, and a container also counts the executable and the socket buffers.
 const HEADROOM_MIN: u64 = 32 << 20;
 
-/// While memory is short, requests are counted in units of so many bytes …
+/// The unit in which requests are counted while memory is low, in bytes.
 const UNIT: usize = 16 << 10;
-/// … of which so many are served at a time.
+/// Maximum number of units served concurrently while memory is low.
 const UNITS_WHILE_SHORT: u32 = 64;
 
-/// What the process takes, against its budget. Clones are the same.
+/// A monitor of the process's memory usage against its budget. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Memory {
     budget: u64,
-    /// Bytes from which on memory is short.
+    /// The resident size at which memory counts as low, in bytes.
     short_from: u64,
     resident: Arc<AtomicU64>,
     is_short: Arc<watch::Sender<bool>>,
-    /// Held by the requests that are served while memory is short.
+    /// Permits held by the requests that are served while memory is low.
     few: Arc<Semaphore>,
     waits: Counter,
 }
 
-/// Leave to work on a request; to be held until it is answered.
+/// A permit to process a request. It must be held until the request is answered.
 #[derive(Debug)]
 pub struct Room {
     _few: Option<OwnedSemaphorePermit>,
 }
 
 impl Memory {
-    /// There is enough, until [`Memory::watch`] finds otherwise.
+    /// Creates a monitor that assumes enough memory until [`Memory::watch`] measures otherwise.
     pub fn new(shares: &Shares) -> Memory {
         Memory {
             budget: shares.budget,
@@ -63,12 +63,12 @@ impl Memory {
         }
     }
 
-    /// Bytes from which on requests wait.
+    /// Returns the resident size at which requests start to wait, in bytes.
     pub fn short_from(&self) -> u64 {
         self.short_from
     }
 
-    /// Looks at the memory of this process until `stop` is requested.
+    /// Spawns a task that samples the process's memory usage until `stop` is requested.
     pub fn watch(&self, tasks: &Tasks, stop: Stop) {
         allocator::fit_to(self.budget);
         let memory = self.clone();
@@ -83,11 +83,11 @@ impl Memory {
         });
     }
 
-    /// Registers the budget and what is taken of it.
+    /// Registers the metrics for the budget and for delayed requests.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "tinykv_memory_budget_bytes",
-            "Memory that the process plans with",
+            "Memory budget of the process",
             ConstGauge::new(self.budget),
         );
         registry.register(
@@ -97,13 +97,13 @@ impl Memory {
         );
     }
 
-    /// Bytes that the process takes, as of the last look.
+    /// Returns the process's resident size at the last sample, in bytes.
     pub fn resident(&self) -> u64 {
         self.resident.load(Ordering::Relaxed)
     }
 
-    /// Waits until there is room for a request of so many bytes, the largest if that is not known; `None`
-    /// when there was none for so long.
+    /// Waits until a request of size `bytes` may proceed. An unknown size counts as the largest.
+    /// Returns `None` if `patience` elapses first.
     pub async fn room(&self, bytes: Option<usize>, patience: Duration) -> Option<Room> {
         if !self.is_short() {
             return Some(Room { _few: None });
@@ -118,15 +118,15 @@ impl Memory {
         }
     }
 
-    /// Whether the process takes nearly all of its budget.
+    /// Returns whether the process uses nearly all of its budget.
     pub fn is_short(&self) -> bool {
         self.resident() >= self.short_from
     }
 
-    /// Waits while memory is short, but not longer than `patience`.
+    /// Waits up to `patience` while memory is low.
     pub async fn settled(&self, patience: Duration) {
         if self.is_short() {
-            // The caller goes on either way.
+            // The caller continues even after a timeout.
             let _ = tokio::time::timeout(patience, self.enough()).await;
         }
     }
@@ -145,14 +145,14 @@ impl Memory {
     }
 }
 
-/// What the process takes of the machine, without files that the system could drop.
+/// Returns the process's resident memory in bytes, excluding reclaimable file-backed pages.
 pub(crate) fn resident_bytes() -> Option<u64> {
-    // Pages: size, resident, of these shared with files …
+    // The first fields, in pages, are: total size, resident, resident and file-backed.
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut fields = text.split_whitespace().skip(1);
     let resident: u64 = fields.next()?.parse().ok()?;
     let shared: u64 = fields.next()?.parse().ok()?;
-    // SAFETY: only asks.
+    // SAFETY: only reads a system constant.
     let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     Some(resident.saturating_sub(shared) * u64::try_from(page).ok()?)
 }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_process_knows_what_it_takes() {
-        // Other tests take and free memory meanwhile, but none of them so much.
+        // Concurrent tests allocate and free memory too, but far less than this.
         let taken = std::hint::black_box(vec![1u8; 512 << 20]);
         let resident = resident_bytes().expect("Linux tells");
         assert!(resident >= taken.len() as u64, "{resident}");

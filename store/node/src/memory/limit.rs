@@ -1,17 +1,16 @@
-//! How much memory the system gives this process: that of the machine, or what its control groups
-//! allow, whichever is least.
+//! The memory available to this process: the smaller of the machine's memory and its cgroup limits.
 
 use std::path::Path;
 
-/// Where control groups are mounted.
+/// The mount point of the cgroup file system.
 const MOUNT: &str = "/sys/fs/cgroup";
 
-/// Taken for a machine that does not tell.
+/// The memory size assumed if the machine does not report one.
 const UNKNOWN: u64 = 2 << 30;
 
-/// What the process plans with: a container is all its own, but for an eighth that the system takes there
-/// for sockets and files; on a machine it is one of several, and the system's cache of files works for it,
-/// too.
+/// Returns the default memory budget, in bytes. In a container it is seven eighths of the limit,
+/// because the system needs the rest for sockets and files. Otherwise it is half of the machine's
+/// memory, because the process shares the machine and also benefits from the page cache.
 pub fn system_budget() -> u64 {
     budget_from(&|path| std::fs::read_to_string(path).ok())
 }
@@ -33,7 +32,7 @@ fn machine(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// The least limit of the process's group and all groups around it.
+/// Returns the lowest memory limit among the process's cgroup and its ancestors.
 fn container(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let limits = groups.lines().flat_map(|line| {
@@ -49,13 +48,13 @@ fn container(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
             _ => return Vec::new(),
         };
         let path = Path::new(path.unwrap_or_default().trim_start_matches('/'));
-        // Inside a container the path may be that of the host; then only the mount itself is found,
-        // which is the container's group.
+        // Inside a container the path may be the host's. Then only the mount root exists, and that
+        // is the container's cgroup.
         let groups = path.ancestors().map(|group| mount.join(group));
         let paths = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
         paths.collect()
     });
-    // "max" is no number, and no limit.
+    // The value "max" means no limit, and is skipped because it does not parse as a number.
     let limits = limits.filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
     limits.min()
 }
@@ -73,7 +72,7 @@ mod tests {
         })
     }
 
-    /// What it is, the files there are with their texts, and the budget.
+    /// A test case: its name, the existing files with their contents, and the expected budget.
     type Case = (&'static str, Vec<(&'static str, &'static str)>, u64);
 
     #[test]
@@ -81,7 +80,7 @@ mod tests {
         let machine = ("/proc/meminfo", "MemFree: 1 kB\nMemTotal:   67108864 kB\n");
         let v1 = ("/proc/self/cgroup", "5:cpu:/a\n4:memory,x:/a/b\n0::/\n");
         let v2 = ("/proc/self/cgroup", "0::/a/b\n");
-        // What cgroup version 1 says when there is no limit.
+        // The value that cgroup version 1 reports if there is no limit.
         let none = "9223372036854771712\n";
         let cases: [Case; 9] = [
             ("nothing is known", vec![], GIB),

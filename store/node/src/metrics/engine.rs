@@ -1,4 +1,4 @@
-//! Figures of the engine.
+//! The storage engine's metrics.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use tinykv_lsm::{LevelStatistics, Lsm, Statistics};
 
 use super::{counter, gauge};
 
-/// Everything the engine knows about itself.
+/// Encodes all metrics of the engine.
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(), fmt::Error> {
     let statistics = lsm.statistics();
     let pressure = lsm.pressure().fraction;
@@ -36,7 +36,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(
         ),
         (
             "engine_pressure_permille",
-            "How hard admission brakes, in thousandths",
+            "Write throttling pressure, in thousandths",
             (pressure * 1000.0) as u64,
         ),
     ];
@@ -65,7 +65,7 @@ fn encode_counters(
         ),
         (
             "engine_filter_checks",
-            "Tables for which a filter was asked",
+            "Lookups in table filters",
             statistics.filter_checks,
         ),
         (

@@ -1,4 +1,4 @@
-//! What the process takes of the machine, by the names that dashboards for Prometheus know.
+//! The process's CPU and memory usage, under the standard Prometheus metric names.
 
 use std::fmt;
 use std::mem::MaybeUninit;
@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::memory::resident_bytes;
 
-/// Asks the system when somebody wants to know.
+/// A collector that queries the operating system at each scrape.
 #[derive(Debug)]
 pub(super) struct ProcessCollector;
 
@@ -29,10 +29,10 @@ impl Collector for ProcessCollector {
     }
 }
 
-/// Processor time of all threads, in the program and in the kernel for it.
+/// Returns the user and system CPU time of all threads, in seconds.
 fn cpu_seconds() -> f64 {
     let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the system fills in what the pointer shows, and zeros are a value of this type.
+    // SAFETY: the pointer is valid for writes, and all zeros is a valid `rusage`.
     let usage = unsafe {
         libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr());
         usage.assume_init()

@@ -1,4 +1,4 @@
-//! The flags of stores and placement members about security.
+//! The security flags of stores and placement members.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -7,36 +7,37 @@ use tinykv_tls::{Certificate, Credentials, PROCESS_UNIT, Tls};
 
 use crate::failure::Failure;
 
-/// Settings about security that every process has.
+/// Security settings common to all processes.
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityArgs {
-    /// Certificates of the authorities to trust, in PEM format; read again when the file changes
+    /// Trusted CA certificates in PEM format; reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
 
-    /// Certificate of this process, for all its ports; read again when the file changes
+    /// Certificate of this process, used on all its ports; reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
 
-    /// Private key of that certificate
+    /// Private key for --tls-cert
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
 
-    /// Whether connections must use TLS [default: required, if there are certificates]
+    /// Whether connections must use TLS [default: required if certificates are given]
     #[arg(long, value_name = "MODE", value_enum)]
     pub tls: Option<TlsMode>,
 
-    /// Names in certificates that stand for stores and placement members, beside those with
-    /// OU=tinykv-process; separated by commas
+    /// Comma-separated certificate names that identify stores and placement members, in addition to
+    /// certificates with OU=tinykv-process
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub tls_process_names: Vec<String>,
 
-    /// Open connections from one IP address, at most [default: 4096 with certificates, else no limit]
+    /// Maximum number of open connections per IP address [default: 4096 with certificates,
+    /// otherwise unlimited]
     #[arg(long, value_name = "N")]
     pub connections_per_address: Option<NonZeroUsize>,
 
-    /// File for a JSON line per administrative change and refusal [default: audit.log in the data
-    /// directory, if there are certificates]
+    /// Audit log file, with one JSON line per administrative change or denied request [default:
+    /// audit.log in the data directory if certificates are given]
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 }
@@ -44,9 +45,9 @@ pub struct SecurityArgs {
 /// Whether connections must use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum TlsMode {
-    /// Connections with and without TLS, while a cluster moves to TLS
+    /// Accept connections with or without TLS, while migrating a cluster to TLS
     Optional,
-    /// Only connections with TLS and an identity
+    /// Accept only authenticated TLS connections
     Required,
 }
 
@@ -83,7 +84,7 @@ impl SecurityArgs {
         })
     }
 
-    /// The flags that protect another process in the same way.
+    /// Returns the command-line flags that give another process the same security settings.
     pub(crate) fn flags(&self) -> Vec<String> {
         let files = [
             ("ca", &self.tls_ca),

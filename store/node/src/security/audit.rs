@@ -1,4 +1,5 @@
-//! The audit log and the counters of refusals. A thread writes the file, so no request waits for a disk.
+//! The audit log and the denial counters. A dedicated thread writes the file, so requests never
+//! wait for the disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -16,16 +17,17 @@ use tokio::sync::mpsc;
 use super::Denial;
 use crate::failure::Failure;
 
-/// Lines that wait for the disk. Refusals take at most half, so a flood of them crowds out no change.
+/// Maximum number of queued lines. Denials may use only half, so that a flood of them cannot
+/// displace administrative changes.
 const QUEUE_LINES_MAX: usize = 8192;
-/// A longer file is renamed to `FILE.1`, which replaces an earlier one.
+/// Size above which the file is renamed to `FILE.1`, replacing any earlier file of that name.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Of a longer action the rest is left out: strangers choose paths.
+/// Length at which an action is truncated, because unauthenticated callers choose the request path.
 const ACTION_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// `None` without a file.
+    /// The writer thread's queue; `None` if there is no audit file.
     lines: Option<mpsc::Sender<String>>,
     refusals: Family<[(&'static str, &'static str); 1], Counter>,
     lost: Counter,
@@ -41,7 +43,7 @@ impl Audit {
         open(&path).map_err(failed)?;
         let (lines, mut queue) = mpsc::channel::<String>(QUEUE_LINES_MAX);
         let lost = audit.lost.clone();
-        // It ends with the guard, when the queue closes.
+        // The thread exits when the guard is dropped, which closes the queue.
         let write = move || {
             let mut batch = Vec::new();
             while queue.blocking_recv_many(&mut batch, QUEUE_LINES_MAX) > 0 {
@@ -60,9 +62,9 @@ impl Audit {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Connections, logins and requests refused for security's sake";
+        let help = "Connections, logins and requests denied for security reasons";
         registry.register("tinykv_security_refusals", help, self.refusals.clone());
-        let help = "Lines that the audit log lacks because its disk was too slow or full";
+        let help = "Audit log lines dropped because the disk was too slow or full";
         registry.register("tinykv_audit_lines_lost", help, self.lost.clone());
     }
 
@@ -79,7 +81,8 @@ impl Audit {
         self.write(line, (address, user, action), QUEUE_LINES_MAX / 2);
     }
 
-    /// Changes go to the ordinary log, too, where refusals cannot push them out.
+    /// Records an administrative change. It also goes to the ordinary log, where denials cannot
+    /// displace it.
     pub(super) fn change(
         &self,
         address: SocketAddr,
@@ -134,7 +137,8 @@ fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// Opens the file each time, so other programs may rotate it without a signal.
+/// Appends lines to the file. It is opened each time, so other programs can rotate it without
+/// sending a signal.
 fn append(path: &Path, lines: &str) -> io::Result<()> {
     if path
         .symlink_metadata()

@@ -1,8 +1,8 @@
-//! Why a connection or a request is refused.
+//! The reasons for denying a connection or a request.
 
 use tonic::Status;
 
-/// A refusal for security's sake. Nothing was done. `Display` has no value and no secret.
+/// A security denial. The request had no effect. The `Display` text contains no values or secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the sentences explain variants and fields")]
 pub enum Denial {
@@ -23,7 +23,7 @@ pub enum Denial {
     #[error("too many logins have failed: try again in a few seconds")]
     TooManyAttempts,
     #[error(
-        "the certificate names {0:?}, which is no user: an administrator can add it with `tinykv-ctl user add`"
+        "the certificate names {0:?}, which is not a user: an administrator can add it with `tinykv-ctl user add`"
     )]
     UnknownUser(String),
     #[error(
@@ -35,7 +35,7 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// Its label in metrics and in the audit log.
+    /// Returns the denial's label for metrics and the audit log.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Denial::TooManyConnections(_) => "too_many_connections",
@@ -51,7 +51,7 @@ impl Denial {
         }
     }
 
-    /// Whether the caller is known and lacks a right.
+    /// Returns whether the caller is authenticated but lacks a permission.
     pub fn is_about_rights(&self) -> bool {
         matches!(self, Denial::NoProcess | Denial::NoGrant { .. })
     }

@@ -1,4 +1,4 @@
-//! From a new TCP connection to a stream with a session.
+//! Turns a new TCP connection into a stream with a session.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,29 +18,29 @@ use super::{Denial, Guard, STRANGER_TIME_MAX, Session};
 /// The default of `--connections-per-address` for a process with certificates.
 const PER_ADDRESS_DEFAULT: usize = 4096;
 
-/// The first byte of a TLS handshake. No request of HTTP or Redis begins with it.
+/// The first byte of a TLS handshake. No HTTP or Redis request begins with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// Open connections by the address that they come from.
+/// The number of open connections per source address.
 pub(super) type Addresses = Mutex<BTreeMap<IpAddr, usize>>;
 
 /// A connection after its handshake.
 #[derive(Debug)]
 pub struct Accepted {
-    /// Its bytes.
+    /// The connection's byte stream.
     pub stream: Stream,
-    /// Its caller, as far as the handshake shows.
+    /// The caller, as identified by the handshake.
     pub session: Session,
     _counted: Counted,
 }
 
-/// Counts a connection for its address until it is dropped.
+/// A guard that counts a connection against its source address until it is dropped.
 #[derive(Debug)]
 struct Counted(Arc<Guard>, IpAddr);
 
 impl Guard {
-    /// Makes the handshake, if the client begins one. A client that should have is let in without any right, so
-    /// that its first request can be answered with the reason.
+    /// Performs the TLS handshake if the client starts one. A client that omits required TLS is
+    /// admitted without permissions, so that its first request gets an explanatory error.
     pub async fn accept(self: Arc<Guard>, tcp: TcpStream) -> Option<Accepted> {
         let address = tcp.peer_addr().ok()?;
         let refuse = |denial| self.audit.refusal(address, None, "connect", &denial);
@@ -58,8 +58,9 @@ impl Guard {
         })
     }
 
-    /// How many handshakes a port has under way. One task makes them all, so that they cannot take more than a
-    /// task's share of the threads; the port's limit on connections bounds them.
+    /// Returns the maximum number of concurrent handshakes on a port. One task runs them all, so
+    /// they cannot use more than one task's share of the threads. The port's connection limit
+    /// bounds their number.
     pub fn handshakes_max(&self) -> usize {
         if self.has_tls() { usize::MAX } else { 1 }
     }
@@ -76,8 +77,9 @@ impl Guard {
         if first != [HANDSHAKE] {
             return Ok((Stream::Left(tcp), Caller::Unencrypted));
         }
-        // The first step signs, which takes milliseconds with some keys. Handshakes take it in turn, other tasks
-        // run between two of them, and a client's time begins after its turn.
+        // The first step computes a signature, which takes milliseconds with some keys. Handshakes
+        // run it one at a time and yield to other tasks in between. A client's timeout starts after
+        // its turn.
         let turn = self.handshake_turn.lock().await;
         tokio::task::yield_now().await;
         let mut handshake = Box::pin(tls.accept(tcp));

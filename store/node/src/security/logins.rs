@@ -1,4 +1,5 @@
-//! Checks passwords and tokens, one at a time: strangers can take one core and one hash's memory, no more.
+//! Verifies passwords and tokens one at a time, so unauthenticated callers can use at most one core
+//! and the memory of one hash.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,22 +15,22 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Denial;
 
-/// How long a login waits for its turn.
+/// Maximum time that a login waits for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Secrets that are remembered as proved; beyond it, all are forgotten.
+/// Maximum number of cached verified secrets. At the limit, the cache is cleared.
 const PROVED_MAX: usize = 16_384;
 
 pub(super) struct Logins {
     began: Instant,
-    /// Held during a hash, which is what makes logins take turns.
+    /// The lock is held while hashing, which serialises logins.
     state: Arc<Mutex<State>>,
 }
 
 struct State {
     throttle: Throttle,
-    /// A quick hash of each password that was right, so that a pool of connections pays for Argon2 once.
+    /// A fast hash of each verified password, so that a connection pool pays for Argon2 only once.
     proved: BTreeMap<Secret, hmac::Tag>,
-    /// The key of these hashes, known to this process alone.
+    /// The key for those hashes, known only to this process.
     key: hmac::Key,
 }
 
@@ -49,8 +50,8 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// The secret that a login proves. The throttle comes before the quick hash, which would otherwise answer
-    /// guesses at full speed.
+    /// Returns the secret that matches a login. Throttling precedes the fast hash, which would
+    /// otherwise allow guessing at full speed.
     pub(super) async fn verify(
         &self,
         login: Login,
@@ -72,7 +73,7 @@ impl Logins {
         let mut state = timeout(WAIT_MAX, turn)
             .await
             .map_err(|_| Denial::TooManyAttempts)?;
-        // It runs to its end when the client hangs up, so each guess is counted.
+        // The task completes even if the client disconnects, so every guess is counted.
         let verified = tokio::task::spawn_blocking(move || {
             let proved = state.prove(&login, &secrets);
             match proved {

@@ -1,4 +1,4 @@
-//! Tells operators how a process is protected: in its log, in its metrics and in `tinykv-ctl status`.
+//! Reports a process's security status in its log, in its metrics and in `tinykv-ctl status`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ impl Guard {
         }
     }
 
-    /// Sentences whose subject is the process.
+    /// Returns security warnings, each phrased to follow a subject such as "this process".
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lacks = match (self.args.requires_tls(), self.policy.load().is_enabled) {
             (_, true) => None,
@@ -68,7 +68,7 @@ impl Collector for Expiries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut ends = BTreeMap::new();
         for certificate in self.0.certificates() {
-            // The encoder writes labels as they are.
+            // The encoder does not escape labels.
             let name = certificate.name.replace(['\\', '"', '\n'], "_");
             let end = ends.entry(name).or_insert(certificate.not_after);
             *end = certificate.not_after.min(*end);

@@ -1,10 +1,11 @@
-//! The need of every RPC and page. A path without a rule is not served by a process with certificates.
+//! The access level that each RPC and page requires. A process with certificates does not serve a
+//! path without a rule.
 
 use tinykv_access::Grant;
 
 use super::{Denial, Session};
 
-/// The least that a caller has to be.
+/// The minimum access level that a caller must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     Nothing,

@@ -1,4 +1,5 @@
-//! The file `POLICY` in a data directory: a process that starts while placement is away enforces it.
+//! The file `POLICY` in a data directory. A process enforces it if placement is unavailable at
+//! startup.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,12 +19,12 @@ pub(super) struct SavedPolicy {
     dir: PathBuf,
     /// The revision in the file.
     revision: Mutex<Option<u64>>,
-    /// Whether the last write failed. Held while the file is written.
+    /// Whether the last write failed. The lock is held while the file is written.
     has_failed: Mutex<bool>,
 }
 
 impl SavedPolicy {
-    /// Reads the file; without one the policy is empty.
+    /// Reads the file. Returns an empty policy if it does not exist.
     pub(super) fn open(env: Arc<dyn Env>, dir: &Path) -> Result<(SavedPolicy, Policy), Failure> {
         let policy = read(env.as_ref(), dir).map_err(|failure| {
             Failure::storage(format!(
@@ -43,7 +44,7 @@ impl SavedPolicy {
         *self.revision.lock()
     }
 
-    /// Replaces an older policy, and waits for the disk.
+    /// Saves `policy` if it is newer than the saved one. Blocks on disk I/O.
     pub(super) fn write(&self, policy: &Policy) {
         let mut has_failed = self.has_failed.lock();
         if self.revision() >= Some(policy.revision) {

@@ -1,4 +1,4 @@
-//! The identity of one connection or request, and the checks made with it.
+//! The identity of one connection or request, and its permission checks.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, Secret};
 
 use super::{Denial, Guard};
 
-/// Bytes of a key that a refusal shows.
+/// Maximum number of key bytes shown in a denial.
 const KEY_BYTES_SHOWN: usize = 64;
 
 /// A caller of this process. Cheap to clone.
@@ -21,24 +21,24 @@ pub struct Session {
 
 #[derive(Clone, Debug)]
 pub(super) enum Caller {
-    /// Without TLS, and so without an identity: a password is not looked at then.
+    /// A connection without TLS. It has no identity, and its password is never checked.
     Unencrypted,
     Anonymous,
     /// A store or a placement member.
     Process(Arc<str>),
-    /// The name in a certificate.
+    /// A caller identified by the name in its certificate.
     Certified(Arc<str>),
-    /// A user, for as long as it has this secret.
+    /// A user who logged in. The login is valid as long as the user has this secret.
     LoggedIn(Arc<str>, Secret),
 }
 
 impl Session {
-    /// The guard of the process.
+    /// Returns the process's guard.
     pub fn guard(&self) -> &Arc<Guard> {
         &self.guard
     }
 
-    /// The name that the caller has proved.
+    /// Returns the caller's authenticated name.
     pub fn name(&self) -> Option<&str> {
         match &self.caller {
             Caller::Unencrypted | Caller::Anonymous => None,
@@ -48,20 +48,21 @@ impl Session {
         }
     }
 
-    /// Whether the caller has the certificate of a store or a placement member.
+    /// Returns whether the caller has the certificate of a store or a placement member.
     pub fn is_process(&self) -> bool {
         matches!(self.caller, Caller::Process(_))
     }
 
-    /// The session of a caller that sends a password or a token; `None` stands for a malformed one. Where
-    /// everything is open, a login that cannot be checked changes nothing.
+    /// Authenticates with a password or token and returns the new session. `None` represents a
+    /// malformed login. If the process is open to all callers, a login that cannot be verified is
+    /// ignored.
     ///
     /// # Errors
-    /// The login is wrong, or comes without TLS. The refusal is recorded.
+    /// The login is wrong, or was sent without TLS. The denial is recorded.
     pub async fn log_in(&self, login: Option<Login>) -> Result<Session, Denial> {
         let policy = self.guard.policy.load_full();
         let name = login.as_ref().map_or("", |login| &login.user);
-        // A name that no user has may be a password in the wrong place, so it is not recorded.
+        // An unknown name is not recorded, because it may be a password entered in the wrong field.
         let (name, user) = policy.users.get_key_value(name).unzip();
         let is_unencrypted = matches!(self.caller, Caller::Unencrypted);
         let verified = match login {
@@ -92,12 +93,12 @@ impl Session {
             })
     }
 
-    /// Refuses a caller that needs an identity and has none.
+    /// Rejects a caller that must authenticate and has not.
     pub fn check_known(&self) -> Result<(), Denial> {
         self.rights(&self.guard.policy.load()).map(drop)
     }
 
-    /// Refuses all but stores and placement members.
+    /// Rejects all callers except stores and placement members.
     pub fn check_process(&self) -> Result<(), Denial> {
         match self.is_process() || self.guard.is_open() {
             true => Ok(()),
@@ -105,12 +106,12 @@ impl Session {
         }
     }
 
-    /// Refuses a caller without a grant that includes this one.
+    /// Rejects a caller whose grants do not include `grant`.
     pub fn check_grant(&self, grant: &Grant) -> Result<(), Denial> {
         self.check(|rights| (!rights.includes(grant)).then(|| grant.to_string()))
     }
 
-    /// Refuses a caller that lacks a level on any of these keys.
+    /// Rejects a caller that lacks `level` access to any of `keys`.
     pub fn check_keys(
         &self,
         level: Level,
@@ -125,7 +126,8 @@ impl Session {
         })
     }
 
-    /// Refuses a caller that lacks a level on any part of a range. An empty `upper` is no bound.
+    /// Rejects a caller that lacks `level` access to any part of a range. An empty `upper` means
+    /// unbounded.
     pub fn check_range(
         &self,
         level: Level,
@@ -141,7 +143,7 @@ impl Session {
         })
     }
 
-    /// Counts a refusal and writes it to the audit log.
+    /// Counts a denial and writes it to the audit log.
     pub fn refused(&self, action: &str, denial: Denial) -> Denial {
         self.guard
             .audit
@@ -166,7 +168,7 @@ impl Session {
         }
     }
 
-    /// The rights that limit the caller; `None` if nothing does.
+    /// Returns the rights that restrict the caller, or `None` if it is unrestricted.
     fn rights<'a>(&self, policy: &'a Policy) -> Result<Option<Rights<'a>>, Denial> {
         let has = |name: &str, secret| {
             policy
@@ -197,7 +199,7 @@ fn shown(key: &[u8], if_empty: &str) -> String {
     }
 }
 
-/// `NAME@IP`, or the address alone.
+/// Formats the caller as `NAME@IP`, or as the IP address alone if it has no name.
 impl fmt::Display for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.name().map_or(Ok(()), |name| write!(f, "{name}@"))?;

@@ -1,4 +1,4 @@
-//! What an HTTP/1.1 client sees, over a real socket.
+//! Tests of the server with an HTTP/1.1 client over a real socket.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which source wins, and what a wrong one says.
+//! Tests of the precedence of sources and of the errors for invalid settings.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,7 +16,7 @@ struct Trial {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:1")]
     addr: std::net::SocketAddr,
-    /// Where data lies
+    /// Data directory
     #[arg(long)]
     data_dir: PathBuf,
     /// Labels, key=value

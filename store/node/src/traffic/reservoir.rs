@@ -1,22 +1,22 @@
-//! An even sample of a stream of unknown length in bounded memory (Vitter 1985, algorithm R).
+//! Uniform sampling of a stream of unknown length in bounded memory (Vitter 1985, algorithm R).
 
 use bytes::Bytes;
 
-/// Longer keys are cut for a sample: a boundary before a prefix of a key is as good as one before
-/// the key, unless keys differ only behind it.
+/// Length at which sampled keys are truncated. A prefix is as good a split point as the whole key,
+/// unless keys differ only after it.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// What a request was about: one key, or all keys from one to another. Engine keys.
+/// The engine keys that a request accessed: one key or a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The lowest key.
     pub first: Bytes,
-    /// The highest key, inclusive; that of a single key is `first`.
+    /// The highest key, inclusive. It equals `first` for a single key.
     pub last: Bytes,
 }
 
 impl Span {
-    /// A single key.
+    /// Creates the span of a single key.
     pub fn key(key: &[u8]) -> Span {
         let first = cut(key);
         Span {
@@ -25,7 +25,7 @@ impl Span {
         }
     }
 
-    /// A range of keys.
+    /// Creates the span of an inclusive key range.
     pub fn range(first: &[u8], last: &[u8]) -> Span {
         Span {
             first: cut(first),
@@ -34,21 +34,21 @@ impl Span {
     }
 }
 
-/// A copy, so that no request is kept in memory by what was sampled of it.
+/// Returns a truncated copy of a key, so that a sample does not keep its request in memory.
 fn cut(key: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&key[..key.len().min(KEY_BYTES_MAX)])
 }
 
-/// One request that was sampled.
+/// One sampled request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// The how-manieth request of all that were offered it was, from 0.
+    /// The request's zero-based position among all offered requests.
     pub position: u64,
-    /// What it was about.
+    /// The keys that the request accessed.
     pub span: Span,
 }
 
-/// Keeps each of all requests so far with the same probability.
+/// A sample that contains each offered request with equal probability.
 #[derive(Clone, Debug)]
 pub struct Reservoir {
     capacity: usize,
@@ -58,7 +58,8 @@ pub struct Reservoir {
 }
 
 impl Reservoir {
-    /// An empty one for at most `capacity` samples, whose choices follow from `seed`.
+    /// Creates an empty reservoir for at most `capacity` samples. `seed` determines its random
+    /// choices.
     pub fn new(capacity: usize, seed: u64) -> Reservoir {
         Reservoir {
             capacity,
@@ -68,7 +69,7 @@ impl Reservoir {
         }
     }
 
-    /// Takes or leaves the next request.
+    /// Offers the next request, which may or may not be kept.
     pub fn offer(&mut self, span: Span) {
         let sample = Sample {
             position: self.offered,
@@ -86,7 +87,7 @@ impl Reservoir {
         }
     }
 
-    /// What was kept, in no order.
+    /// Returns the samples, in no particular order.
     pub fn into_samples(self) -> Vec<Sample> {
         self.samples
     }
@@ -123,7 +124,7 @@ mod tests {
                 tenths[tenth] += 1;
             }
         }
-        // 2,000 each are expected, with a standard deviation of 42.
+        // The expected count is 2,000 per tenth, with a standard deviation of 42.
         for kept in tenths {
             assert!((1_800..2_200).contains(&kept), "{tenths:?}");
         }

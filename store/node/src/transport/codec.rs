@@ -1,7 +1,8 @@
-//! The bytes of messages between peers.
+//! The encoding of messages between peers.
 //!
-//! A frame's payload is one format byte, a count and so many messages, as [`Encoder`] writes them.
-//! Bytes that are no message say nothing about the disk; the stream they came on is closed.
+//! A frame's payload is a format byte, a count and that number of messages, as written by
+//! [`Encoder`]. A malformed payload does not indicate disk damage; it only closes the stream on
+//! which it arrived.
 
 mod values;
 
@@ -17,10 +18,10 @@ use tinykv_replica::{
 
 use values::{get_duration, get_entry, get_metadata, put_duration, put_entry, put_metadata};
 
-/// The format this program writes; the only one it reads.
+/// The only format that this program writes and reads.
 const FORMAT: u8 = 1;
 
-/// Bytes a message counts for in queues: its payloads and a fixed overhead.
+/// Returns a message's size for queue accounting: its payload bytes plus a fixed overhead.
 pub(crate) fn size(message: &PeerMessage) -> usize {
     const OVERHEAD: usize = 160;
     let payload = match &message.body {
@@ -45,10 +46,10 @@ pub fn encode_messages(messages: &[PeerMessage]) -> Bytes {
     out.finish()
 }
 
-/// The opposite of [`encode_messages`].
+/// Decodes a payload produced by [`encode_messages`].
 ///
 /// # Errors
-/// The bytes are no messages.
+/// The payload is not a valid batch of messages.
 pub fn decode_messages(payload: &[u8]) -> Result<Vec<PeerMessage>, FormatError> {
     let mut input = Decoder::new(payload, FORMAT, "peer message")?;
     let messages = input.list(get_message)?;
@@ -56,12 +57,12 @@ pub fn decode_messages(payload: &[u8]) -> Result<Vec<PeerMessage>, FormatError> 
     Ok(messages)
 }
 
-/// What goes before the data of a snapshot.
+/// The header that precedes the data of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The message that goes with the data.
+    /// The Raft message that accompanies the data.
     pub message: PeerMessage,
-    /// The region at the snapshot's last entry, encoded by its owner.
+    /// The region's state at the snapshot's last entry, in that type's own encoding.
     pub state: RegionState,
 }
 
@@ -73,10 +74,10 @@ pub fn encode_snapshot_header(header: &SnapshotHeader) -> Bytes {
     out.finish()
 }
 
-/// The opposite of [`encode_snapshot_header`].
+/// Decodes a payload produced by [`encode_snapshot_header`].
 ///
 /// # Errors
-/// The bytes are no header.
+/// The payload is not a valid header.
 pub fn decode_snapshot_header(payload: &[u8]) -> Result<SnapshotHeader, FormatError> {
     let mut input = Decoder::new(payload, FORMAT, "peer message")?;
     let header = SnapshotHeader {

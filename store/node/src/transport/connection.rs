@@ -1,5 +1,5 @@
-//! The sending side of one stream: connect, say hello, send frames, and when it breaks tell the
-//! shards and try again.
+//! The sending side of one stream. It connects, sends a hello and then frames. If the stream
+//! breaks, it notifies the shards and reconnects.
 
 use std::error::Error;
 use std::io;
@@ -18,34 +18,35 @@ use tonic::transport::Endpoint;
 use super::queue::{Load, PeerQueue};
 use super::{Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch};
 
-/// A connection attempt that takes longer has failed.
+/// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
-/// How often an open connection is asked whether the other side still lives …
+/// Interval between keepalive pings on an open connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1000);
-/// … and how long it has to answer.
+/// Timeout for the response to a keepalive ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
-/// The wait after the first failed attempt; doubled by each further one.
+/// Delay after the first failed attempt. Each further failure doubles it.
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
-/// The longest wait: what a store that comes back has to wait for at most.
+/// Maximum delay between attempts, which bounds how long a restarted store waits for a connection.
 const BACK_OFF_MAX: Duration = Duration::from_millis(500);
-/// Frames between the queue and the socket.
+/// Maximum number of frames buffered between the queue and the socket.
 const FRAMES_IN_FLIGHT: usize = 4;
 
-/// How an attempt or a connection ended.
+/// The reason a connection or a connection attempt ended.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
-    /// Nobody knows where the store is.
+    /// The store's address could not be resolved.
     #[error("its address is not known")]
     Unknown,
-    /// Nobody listens there: the process is gone.
+    /// The connection was refused, so the process is not running.
     #[error("{0}")]
     Gone(String),
-    /// Anything else: a partition, a refusal, a reset.
+    /// Any other failure, such as a partition, a rejected hello or a reset.
     #[error("{0}")]
     Lost(String),
 }
 
-/// Keeps one store connected as long as there is something to say, until the transport stops.
+/// Maintains the connection to one store while there are messages for it, until the transport
+/// stops.
 pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
     let shared = &transport.shared;
     let work = async {
@@ -99,7 +100,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
     }
 }
 
-/// The wait between two attempts.
+/// The exponential backoff between connection attempts.
 struct BackOff {
     wait: Duration,
 }
@@ -113,7 +114,7 @@ impl BackOff {
         self.wait == BACK_OFF_MIN
     }
 
-    /// The next wait; begins anew after a connection that lasted.
+    /// Returns the next delay. A connection that lasted resets the backoff.
     fn next(&mut self, lasted: bool) -> Duration {
         if lasted {
             self.wait = BACK_OFF_MIN;
@@ -124,7 +125,7 @@ impl BackOff {
     }
 }
 
-/// Tells the shards; the log hears of the first failure of a series only.
+/// Notifies the shards of a failure. Only the first failure of a series is logged at `info`.
 fn report(transport: &Transport, store: StoreId, broken: &Broken, is_news: bool) {
     match broken {
         Broken::Unknown if is_news => tracing::info!(%store, "the address of a peer is not known"),
@@ -140,7 +141,7 @@ fn report(transport: &Transport, store: StoreId, broken: &Broken, is_news: bool)
     transport.lose(store);
 }
 
-/// A channel to the store, for streams of messages and of snapshots alike.
+/// Opens a channel to a store, and returns its client and the hello to send.
 pub(super) async fn open(
     shared: &Shared,
     store: StoreId,
@@ -170,7 +171,7 @@ async fn connect(shared: &Shared, destination: &Destination) -> Result<Channel, 
     }
 }
 
-/// Sends frames until the stream ends, which it does only by breaking.
+/// Sends frames until the stream breaks, and returns the reason.
 async fn stream(
     shared: &Shared,
     queue: &PeerQueue,
@@ -186,7 +187,7 @@ async fn stream(
             for kind in next {
                 let request = DeliverRequest { kind: Some(kind) };
                 if frames.send(request).await.is_err() {
-                    // The call below knows why nobody reads any more.
+                    // The call below reports why the receiver was dropped.
                     return std::future::pending().await;
                 }
             }
@@ -231,7 +232,7 @@ fn hello(shared: &Shared, to: StoreId, destination: &Destination) -> Hello {
     }
 }
 
-/// Puts bytes under a checksum.
+/// Wraps a payload in a frame with its checksum.
 pub fn seal(payload: bytes::Bytes) -> Frame {
     Frame {
         crc32c: crc32c::crc32c(&payload),
@@ -239,7 +240,7 @@ pub fn seal(payload: bytes::Bytes) -> Frame {
     }
 }
 
-/// The system said that nobody listens at the address.
+/// Returns whether the error was caused by a refused TCP connection.
 fn is_refused(error: &tonic::transport::Error) -> bool {
     let mut source = error.source();
     while let Some(error) = source {
@@ -251,7 +252,8 @@ fn is_refused(error: &tonic::transport::Error) -> bool {
     false
 }
 
-/// tonic says "transport error"; what happened stands below it.
+/// Formats an error with its chain of sources, because tonic's own message is only "transport
+/// error".
 fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,4 +1,4 @@
-//! What waits for its connection: messages and, before them, heartbeats.
+//! The outgoing queue of a connection. Heartbeats are sent ahead of messages.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,26 +10,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::codec;
 
-/// Bytes that wait for one store; further messages are dropped.
+/// Maximum number of bytes queued for one store. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// A frame is closed when it has reached this size.
+/// Size at which a frame is closed, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// The queue of one store: shards and the log's thread push, one connection task takes.
+/// The queue for one store. Shards and the log thread push, and one connection task consumes.
 pub(super) struct PeerQueue {
     store: StoreId,
     waiting: Mutex<Waiting>,
     wake: Notify,
     pushed: AtomicU64,
     dropped: AtomicU64,
-    /// The stream, as long as it is up as far as this side knows.
+    /// The current stream, if it is up as far as this side knows.
     connection: Mutex<Option<Connection>>,
 }
 
 struct Connection {
-    /// Where it leads to.
+    /// The address that the stream is connected to.
     address: String,
-    /// Told when the store is reached elsewhere.
+    /// Cancelled when the store's address changes.
     moved: CancellationToken,
 }
 
@@ -37,7 +37,7 @@ struct Connection {
 struct Waiting {
     messages: VecDeque<PeerMessage>,
     bytes: usize,
-    /// The newest call and the newest answer: either outdates those before it.
+    /// The newest heartbeat call and the newest answer. Each supersedes earlier ones of its kind.
     call: Option<Heartbeat>,
     answer: Option<Heartbeat>,
 }
@@ -48,12 +48,12 @@ impl Waiting {
     }
 }
 
-/// What is sent next.
+/// The next batch to send.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Load {
-    /// About this process.
+    /// Heartbeats of this process.
     pub(super) heartbeats: Vec<Heartbeat>,
-    /// One frame of messages, or none.
+    /// The messages for one frame, possibly none.
     pub(super) messages: Vec<PeerMessage>,
 }
 
@@ -69,8 +69,8 @@ impl PeerQueue {
         }
     }
 
-    /// The stream to this address is up. What is returned is cancelled when it has to end because the
-    /// store is reached elsewhere.
+    /// Records that the stream to `address` is up. The returned token is cancelled when the stream
+    /// must close because the store's address has changed.
     pub(super) fn connect(&self, address: &str) -> CancellationToken {
         let moved = CancellationToken::new();
         *self.connection.lock() = Some(Connection {
@@ -88,7 +88,7 @@ impl PeerQueue {
         self.connection.lock().is_some()
     }
 
-    /// The store is reached at this address: a stream to another one ends.
+    /// Closes the current stream if it is connected to an address other than `address`.
     pub(super) fn follow(&self, address: &str) {
         if let Some(connection) = &*self.connection.lock()
             && connection.address != address
@@ -125,7 +125,7 @@ impl PeerQueue {
         self.wake.notify_one();
     }
 
-    /// What is sent next, something at least; waits for it.
+    /// Waits for the next non-empty batch and returns it.
     pub(super) async fn take(&self) -> Load {
         loop {
             let load = self.try_take();
@@ -143,12 +143,12 @@ impl PeerQueue {
         }
     }
 
-    /// Whether there is nothing to send.
+    /// Returns whether there is nothing to send.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.lock().is_empty()
     }
 
-    /// Forgets what waits: it is too old to be worth sending.
+    /// Discards the queue's contents, which are too stale to be worth sending.
     pub(super) fn clear(&self) {
         *self.waiting.lock() = Waiting::default();
     }
@@ -157,7 +157,7 @@ impl PeerQueue {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Messages that were to be sent, dropped ones included.
+    /// Returns the number of messages pushed, including dropped ones.
     pub(super) fn pushed(&self) -> u64 {
         self.pushed.load(Ordering::Relaxed)
     }

@@ -1,36 +1,36 @@
-//! Which stores could not be reached lately, and what the attempts came to.
+//! Tracks which stores were recently unreachable, and why.
 //!
-//! Pure. A store counts as unreachable when no connection to it has held for [`SILENCE_MIN`] although
-//! there was something to say to it. A connection that breaks at once, because another process listens
-//! at the address for example, is none. It is tried for a while even if there is nothing more to say, so
-//! that a store that is not told of any more can be reached.
+//! This module does no I/O. A store is unreachable if there were messages for it but no stable
+//! connection for [`SILENCE_MIN`]. A connection that breaks immediately, for example because
+//! another process listens at the address, is not stable. Attempts continue for some time after the
+//! last message, so that a store normally leaves the report only once it is reachable again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_replica::StoreId;
 
-/// No connection has held for so long before it is told.
+/// Time without a stable connection after which a store is reported as unreachable.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
-/// A connection that lasts so long has held.
+/// Time after which a connection counts as stable.
 const HOLDS_AFTER: Duration = Duration::from_secs(2);
-/// So long after there was something to say to a store it is tried, and told of.
+/// Time after the last message for a store during which it is still retried and reported.
 const WANTED_FOR: Duration = Duration::from_secs(60);
 
 /// A store that cannot be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreachable {
-    /// The store.
+    /// The store's id.
     pub store: StoreId,
-    /// Where it was tried, host:port; empty if that is not known.
+    /// The `host:port` that was tried; empty if the address is unknown.
     pub address: String,
-    /// For how long it has not been reached.
+    /// The time for which the store has been unreachable.
     pub lasting: Duration,
-    /// What the last attempt came to.
+    /// The error of the last attempt.
     pub reason: String,
 }
 
-/// The attempts to reach other stores.
+/// The state of the attempts to connect to other stores.
 #[derive(Debug, Default)]
 pub struct Reach {
     stores: BTreeMap<StoreId, Attempts>,
@@ -38,13 +38,13 @@ pub struct Reach {
 
 #[derive(Debug)]
 struct Attempts {
-    /// Since when no connection has held.
+    /// The time since which there has been no stable connection.
     since: Duration,
-    /// When there was last something to say.
+    /// The last time at which there were messages for the store.
     wanted_at: Duration,
-    /// Whether an attempt is under way.
+    /// Whether an attempt is in progress.
     is_trying: bool,
-    /// Since when there is a connection.
+    /// The time at which the current connection was established.
     connected_at: Option<Duration>,
     address: String,
     reason: String,
@@ -62,7 +62,8 @@ impl Attempts {
 }
 
 impl Reach {
-    /// An attempt begins; `is_wanted` says whether there is something to say.
+    /// Records the start of an attempt. `is_wanted` indicates whether messages are queued for the
+    /// store.
     pub fn begin(&mut self, store: StoreId, is_wanted: bool, now: Duration) {
         let attempts = self.stores.entry(store).or_insert_with(|| Attempts {
             since: now,
@@ -70,7 +71,7 @@ impl Reach {
             is_trying: true,
             connected_at: None,
             address: String::new(),
-            reason: "the first attempt has no end yet".to_owned(),
+            reason: "the first attempt is still in progress".to_owned(),
         });
         attempts.is_trying = true;
         if is_wanted {
@@ -78,7 +79,7 @@ impl Reach {
         }
     }
 
-    /// The attempt has led to a connection.
+    /// Records that the attempt established a connection.
     pub fn connect(&mut self, store: StoreId, now: Duration) {
         if let Some(attempts) = self.stores.get_mut(&store) {
             attempts.is_trying = false;
@@ -86,7 +87,7 @@ impl Reach {
         }
     }
 
-    /// The attempt has failed, or its connection broke.
+    /// Records that the attempt failed or that its connection broke.
     pub fn fail(&mut self, store: StoreId, address: &str, reason: &str, now: Duration) {
         let Some(attempts) = self.stores.get_mut(&store) else {
             return;
@@ -100,13 +101,13 @@ impl Reach {
         attempts.reason = reason.to_owned();
     }
 
-    /// Whether a store is to be tried again, so that it is known when it can be reached.
+    /// Returns whether to keep trying a store, in order to detect when it becomes reachable.
     pub fn is_wanted(&self, store: StoreId, now: Duration) -> bool {
         let attempts = self.stores.get(&store);
         attempts.is_some_and(|attempts| attempts.is_wanted(now))
     }
 
-    /// The stores that cannot be reached.
+    /// Returns the stores that are currently unreachable.
     pub fn unreachable(&mut self, now: Duration) -> Vec<Unreachable> {
         self.stores.retain(|_, attempts| {
             !attempts.holds(now) && (attempts.is_wanted(now) || attempts.is_trying)
@@ -134,7 +135,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// One attempt a second that fails, from a second to another.
+    /// Records one failed attempt in each of the given seconds.
     fn fail_from(reach: &mut Reach, seconds: std::ops::Range<u64>) {
         for second in seconds {
             reach.begin(STORE, true, at(second * 1_000));

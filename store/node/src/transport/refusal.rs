@@ -1,8 +1,8 @@
-//! What comes in from other processes and is not taken.
+//! The reasons for rejecting input from other processes.
 //!
-//! Nothing in here is a bug of this process, so nothing in here may end it: a refusal has a reason,
-//! is counted by it, and is told to whoever sent. A refused stream is closed; a refused message is
-//! dropped, and its stream goes on.
+//! None of these indicates a bug in this process, so none may terminate it. Each rejection is
+//! counted by reason. A rejected stream is closed with an error for the sender. A rejected message
+//! is dropped, and its stream continues.
 
 use thiserror::Error;
 use tinykv_raft::GroupId;
@@ -11,51 +11,51 @@ use tonic::{Code, Status};
 
 use super::{GRPC_BYTES_MAX, WIRE_VERSION};
 
-/// Why something was not taken.
+/// The reason a stream, frame or message was rejected.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Refused {
-    /// A hello of another format.
+    /// A hello with a different protocol version.
     #[error(
         "store {from} speaks version {version} of the peer protocol, this one {WIRE_VERSION}; both \
          have to run the same release"
     )]
     Version {
-        /// Who speaks.
+        /// The sending store.
         from: StoreId,
-        /// What it speaks.
+        /// The sender's protocol version.
         version: u32,
     },
-    /// A hello of another cluster.
+    /// A hello from another cluster.
     #[error("store {from} belongs to cluster {cluster}, this one to cluster {here}")]
     OtherCluster {
-        /// Who speaks.
+        /// The sending store.
         from: StoreId,
-        /// Its cluster.
+        /// The sender's cluster id.
         cluster: u64,
-        /// This one.
+        /// This process's cluster id.
         here: u64,
     },
-    /// A hello for somebody else.
+    /// A hello addressed to another store or incarnation.
     #[error(
         "store {from} wants to speak to store {to} (incarnation {to_incarnation:x}), this is store \
          {here} (incarnation {incarnation:x})"
     )]
     OtherStore {
-        /// Who speaks.
+        /// The sending store.
         from: StoreId,
-        /// Whom it wants.
+        /// The store that the sender addressed.
         to: StoreId,
-        /// Which life of its directory.
+        /// The incarnation that the sender addressed.
         to_incarnation: u64,
-        /// Who this is.
+        /// This store's id.
         here: StoreId,
-        /// Of the directory.
+        /// The incarnation of this store's data directory.
         incarnation: u64,
     },
-    /// A hello in this store's own name.
-    #[error("somebody else claims to be store {here}, which is this one")]
+    /// A hello whose sender claims this store's id.
+    #[error("another process claims to be store {here}, which is this one")]
     Impostor {
-        /// Who this is.
+        /// This store's id.
         here: StoreId,
     },
     /// A hello from a wiped, swapped or copied directory (D9).
@@ -64,67 +64,68 @@ pub enum Refused {
          {incarnation:x}, start {start_number})"
     )]
     Outdated {
-        /// Who speaks.
+        /// The sending store.
         from: StoreId,
-        /// Of the directory.
+        /// The incarnation of the sender's data directory.
         incarnation: u64,
-        /// Of the process.
+        /// The start number of the sender's process.
         start_number: u64,
     },
-    /// A frame of a process that has been started anew since its hello.
-    #[error("store {from} was started anew")]
+    /// A frame from a store that has restarted since the stream's hello.
+    #[error("store {from} has restarted")]
     Superseded {
-        /// Who speaks.
+        /// The sending store.
         from: StoreId,
     },
-    /// A stream without a hello, or with two, or with anything else in the wrong place.
+    /// A stream with a missing or repeated hello, or with any other element out of order.
     #[error("{expected} was expected")]
     OutOfOrder {
-        /// What should have come.
+        /// A description of the expected element.
         expected: &'static str,
     },
-    /// A frame whose bytes did not arrive as they were sent (D7).
+    /// A frame that was corrupted in transit (D7).
     #[error("wrong checksum of a frame of {bytes} bytes")]
     Checksum {
-        /// Its length.
+        /// The length of the frame's payload.
         bytes: usize,
     },
-    /// A frame that arrived as it was sent, and means nothing.
+    /// A frame that has a valid checksum but cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] FormatError),
-    /// An element that nobody here would ever have sent.
+    /// A stream element larger than any that a valid sender produces.
     #[error("an element of a stream is larger than the {GRPC_BYTES_MAX} bytes that are allowed")]
     TooLarge,
-    /// A message whose sender, by its own words, lives on another store than the one that speaks.
+    /// A message whose source peer is on a store other than the one that sent it.
     #[error("store {guest} speaks for a peer of group {group} on store {from}")]
     ForeignPeer {
-        /// Who speaks.
+        /// The store that opened the stream.
         guest: StoreId,
-        /// Whose message.
+        /// The message's Raft group.
         group: GroupId,
-        /// Who speaks.
+        /// The source store named in the message.
         from: StoreId,
     },
-    /// A message for a peer that, by its own words, lives on another store than this one.
+    /// A message addressed to a peer on another store.
     #[error("a message of group {group} for a peer on store {to} came to store {here}")]
     Misaddressed {
-        /// Whose message.
+        /// The message's Raft group.
         group: GroupId,
-        /// Whom it wants.
+        /// The destination store named in the message.
         to: StoreId,
-        /// Who this is.
+        /// This store's id.
         here: StoreId,
     },
-    /// A snapshot among the messages: its data would come in a stream of its own.
+    /// A snapshot message on the message stream. Snapshots must arrive with their data, on a
+    /// separate stream.
     #[error("a snapshot of group {group} came without its data")]
     SnapshotWithoutData {
-        /// Whose message.
+        /// The message's Raft group.
         group: GroupId,
     },
 }
 
 impl Refused {
-    /// The reason as a label of the metric.
+    /// Returns the reason as a metric label.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Refused::Version { .. } => "version",
@@ -143,7 +144,7 @@ impl Refused {
         }
     }
 
-    /// What the other side is told.
+    /// Returns the gRPC status for the sender.
     pub(super) fn status(&self) -> Status {
         let code = match self {
             Refused::Checksum { .. } => Code::DataLoss,

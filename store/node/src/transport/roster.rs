@@ -1,4 +1,4 @@
-//! Who may speak: the checks of a hello (M12).
+//! Validates the hello of each incoming stream (M12).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::refusal::Refused;
 use super::{Destination, WIRE_VERSION};
 use crate::identity::{Identity, Start, Starts};
 
-/// The stores that have spoken to this process, with the newest start seen of each.
+/// The stores that have connected to this process, each with its newest known start.
 #[derive(Debug, Default)]
 pub struct Roster {
     seen: Mutex<BTreeMap<StoreId, Seen>>,
@@ -22,41 +22,41 @@ pub struct Roster {
 struct Seen {
     incarnation: u64,
     start: Start,
-    /// How many starts were seen before.
+    /// The number of earlier starts seen for this store.
     turn: Arc<AtomicU64>,
 }
 
-/// A store that passed the checks. It may speak until another start of it shows up.
+/// A store that passed the hello checks. It may send until another start of it is admitted.
 #[derive(Clone, Debug)]
 pub struct Guest {
-    /// Who it is.
+    /// The store's id.
     pub store: StoreId,
     turn: u64,
     newest: Arc<AtomicU64>,
 }
 
-/// What a hello that passed has shown.
+/// The result of an accepted hello.
 #[derive(Debug)]
 pub enum Admitted {
-    /// A store that was not heard before, or that speaks again.
+    /// The store connected for the first time, or reconnected without restarting.
     Known(Guest),
-    /// The store was started anew since it last spoke.
+    /// The store has restarted since its last hello.
     Restarted(Guest),
 }
 
 impl Guest {
-    /// Whether no other start of the store was let in since.
+    /// Returns whether this is still the most recently admitted start of the store.
     pub fn is_current(&self) -> bool {
         self.newest.load(Ordering::Acquire) == self.turn
     }
 }
 
 impl Roster {
-    /// Checks a hello against who we are, what is registered about the sender, and what was seen
-    /// of it before.
+    /// Checks a hello against this process's identity, the sender's registration, and the sender's
+    /// earlier hellos.
     ///
     /// # Errors
-    /// The sentence that the refused sender is told.
+    /// The reason for the rejection, which is returned to the sender.
     pub fn admit(
         &self,
         here: &Identity,
@@ -111,8 +111,9 @@ impl Roster {
         self.remember(hello, start, &starts, is_registered)
     }
 
-    /// Of two copies of a directory the one that was heard first goes on, until the registered one comes:
-    /// while placement is away nobody can tell which is which.
+    /// Records a sender's start. Of two copies of a directory, the first to connect is accepted
+    /// until the registered one connects. They cannot be distinguished while placement is
+    /// unavailable.
     fn remember(
         &self,
         hello: &Hello,
@@ -152,7 +153,8 @@ impl Roster {
     }
 }
 
-/// Where a store that passed the checks is reached, by its own hello; nothing if it is registered.
+/// Returns the destination that an admitted store announces in its hello, or `None` if the store is
+/// registered or announces no address.
 pub fn destination_of(hello: &Hello, registered: Option<&Destination>) -> Option<Destination> {
     let is_new = registered.is_none() && !hello.from_address.is_empty();
     is_new.then(|| Destination {

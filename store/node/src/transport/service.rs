@@ -1,4 +1,5 @@
-//! The receiving side: who is there, is the frame intact, then on to the shards.
+//! The receiving side of the transport. It verifies the sender and each frame, then forwards the
+//! messages to the shards.
 
 use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_server::{Peer, PeerServer};
@@ -14,7 +15,7 @@ use super::roster::{Admitted, Guest, destination_of};
 use super::snapshot::SnapshotReceiver;
 use super::{GRPC_BYTES_MAX, Transport, codec};
 
-/// The gRPC service through which other processes reach the peers that live here.
+/// The gRPC service through which other processes reach the local peers.
 #[derive(Clone)]
 pub struct PeerService {
     transport: Transport,
@@ -29,7 +30,7 @@ impl PeerService {
         }
     }
 
-    /// The service as a route of the process's server.
+    /// Wraps the service for use as a route of the process's server.
     pub fn into_server(self) -> PeerServer<PeerService> {
         PeerServer::new(self)
             .max_decoding_message_size(GRPC_BYTES_MAX)
@@ -136,10 +137,11 @@ impl Peer for PeerService {
     }
 }
 
-/// A snapshot's message comes with its data only.
+/// Checks that a message may arrive on the message stream. Its addresses must match, and it must
+/// not be a snapshot, which is valid only together with its data.
 ///
 /// # Errors
-/// Why it is dropped.
+/// The reason for dropping the message.
 pub fn may_come(here: StoreId, guest: &Guest, message: &PeerMessage) -> Result<(), Refused> {
     may_speak(here, guest, message)?;
     match &message.body {
@@ -151,7 +153,7 @@ pub fn may_come(here: StoreId, guest: &Guest, message: &PeerMessage) -> Result<(
     }
 }
 
-/// A store speaks for its own peers, and to ours.
+/// Checks that a message is from a peer on the sending store and to a peer on this store.
 pub(super) fn may_speak(
     here: StoreId,
     guest: &Guest,
@@ -175,10 +177,10 @@ fn is_current(guest: &Guest) -> Result<(), Refused> {
     }
 }
 
-/// Checks that the sender may still speak and that its bytes arrived as they were sent (D7).
+/// Checks that the sender has not been superseded and that the frame's checksum is correct (D7).
 ///
 /// # Errors
-/// Why the stream is closed.
+/// The reason for closing the stream.
 pub fn check(guest: &Guest, frame: &Frame) -> Result<(), Refused> {
     is_current(guest)?;
     if crc32c::crc32c(&frame.payload) != frame.crc32c {

@@ -1,10 +1,10 @@
-//! Snapshots between stores: all pairs of a region's engine ranges at one moment.
+//! Snapshot transfer between stores. A snapshot holds all key-value pairs in a region's engine
+//! ranges at one point in time.
 //!
-//! A snapshot is a stream of its own: hello, header (the Raft message and the region), chunks of
-//! pairs in ascending order of keys, and an end that says what the whole must amount to. Each
-//! frame is checked as it arrives and the whole at the end (D7). The receiver writes tables
-//! straight away, which the engine later takes in as they are; a stream that breaks leaves
-//! nothing behind.
+//! Each snapshot uses its own stream: a hello, a header (the Raft message and the region), chunks
+//! of pairs in ascending key order, and an end frame with the expected totals. Each frame is
+//! verified on arrival, and the totals at the end (D7). The receiver writes tables directly, and
+//! the engine later ingests them unchanged. A broken stream leaves no files behind.
 
 mod chunk;
 mod files;

@@ -26,10 +26,10 @@ use crate::server::{self, Listener};
 use crate::spawn::{Fatal, Threads};
 use snapshot::{SnapshotFiles, SnapshotReceiver};
 
-/// How long a condition may take to come true.
+/// Timeout for a condition to become true.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What one end was told so far.
+/// The messages and events that one end has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Told {
     groups: Vec<u64>,
@@ -45,12 +45,12 @@ struct Heard {
 }
 
 impl Heard {
-    /// What was told up to now.
+    /// Returns the messages and events received so far.
     fn now(&self) -> Told {
         self.told.borrow().clone()
     }
 
-    /// Waits until enough was told.
+    /// Waits until the received messages and events satisfy `enough`.
     async fn until(&self, what: &str, enough: impl FnMut(&Told) -> bool) {
         let mut told = self.told.subscribe();
         let outcome = tokio::time::timeout(PATIENCE, told.wait_for(enough)).await;
@@ -222,7 +222,7 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
         .until("the death is noticed without a message", noticed)
         .await;
 
-    // Whoever knows that nobody listens keeps what comes later for the next attempt.
+    // After a refused connection, the sender keeps later messages for its next attempt.
     let again = End::start(2, 7, 2, &addresses).await;
     one.transport.send(vec![message(1, 2, 1000)]);
     let back = |told: &Told| told.groups.contains(&1000);

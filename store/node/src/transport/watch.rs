@@ -1,8 +1,8 @@
-//! Who of the other processes lives, so that groups may sleep.
+//! Tracks which other processes are alive, so that groups can hibernate.
 //!
-//! [`StoreLiveness`] decides; here it meets streams and shards. Whatever happens to it, it is asked at
-//! once what follows: heartbeats go to the queues, and every shard is told who is lost and who is
-//! fresh, in the order in which it was found out.
+//! [`StoreLiveness`] makes the decisions; this module connects it to streams and shards. It is
+//! polled right after each input. Its heartbeats go to the queues, and every shard is notified of
+//! lost and fresh stores in the order of detection.
 
 use std::time::Duration;
 
@@ -12,24 +12,24 @@ use tinykv_replica::{Heartbeat, StoreId, StoreLiveness};
 use super::{Shared, Transport};
 
 impl Transport {
-    /// What a shard wants to know about from now on, instead of what it wanted before.
+    /// Replaces the set of stores whose liveness a shard watches.
     pub(crate) fn need(&self, shard: usize, stores: Vec<StoreId>) {
         self.watch(|liveness, now| liveness.need(shard, stores, now));
     }
 
-    /// Time has passed; to be called every 100 ms at least.
+    /// Advances the liveness timers. Must be called at least every 100 ms.
     pub(crate) fn tick(&self) {
         self.watch(|_, _| ());
     }
 
-    /// A heartbeat came in.
+    /// Handles an incoming heartbeat.
     pub(super) fn hear(&self, from: StoreId, heartbeat: peer::Heartbeat) {
         self.shared.metrics.heartbeats("received").inc();
         let heartbeat = heartbeat_from_proto(heartbeat);
         self.watch(|liveness, now| liveness.on_heartbeat(from, heartbeat, now));
     }
 
-    /// The connection to a store broke, or there is still none.
+    /// Reports that the connection to a store broke or could not be established.
     pub(super) fn lose(&self, store: StoreId) {
         self.shared.sink.unreachable(store);
         self.watch(|liveness, now| liveness.on_unreachable(store, now));
@@ -41,11 +41,12 @@ impl Transport {
         let now = env.now();
         change(&mut liveness, now);
         let news = liveness.poll(now);
-        // Told under the lock: what another thread finds out later has to arrive later.
+        // Notify under the lock, so that a later finding by another thread also arrives later.
         news.lost.into_iter().for_each(|store| sink.lost(store));
         news.fresh.into_iter().for_each(|store| sink.fresh(store));
         drop(liveness);
-        // Silence wakes the followers of sleeping groups, and they replace the leaders of a stuck shard.
+        // Withhold heartbeats while a shard is stuck. The followers of hibernating groups then wake
+        // up and replace its leaders.
         if sink.is_stuck(now) {
             return;
         }
@@ -56,13 +57,13 @@ impl Transport {
     }
 }
 
-/// A heartbeat that came in.
+/// Converts a heartbeat from its protobuf form.
 pub fn heartbeat_from_proto(heartbeat: peer::Heartbeat) -> Heartbeat {
     let peer::Heartbeat { boot, seq, is_call } = heartbeat;
     Heartbeat { boot, seq, is_call }
 }
 
-/// A heartbeat as it travels.
+/// Converts a heartbeat to its protobuf form.
 pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
     let Heartbeat { boot, seq, is_call } = heartbeat;
     peer::Heartbeat { boot, seq, is_call }

@@ -33,7 +33,7 @@ async fn order(cluster: &Cluster) -> u64 {
     }
 }
 
-/// What stores sum group 1 up to for a check.
+/// Returns each store's checksum of group 1 for a check.
 async fn sums_of(cluster: &Cluster, stores: &[u64], check: u64) -> BTreeMap<u64, Sum> {
     let mut sums = BTreeMap::new();
     for store in stores {
@@ -117,7 +117,7 @@ async fn one_changed_value_on_one_store_shows() {
     .await;
 }
 
-/// Who was away applies the check late, to the same state.
+/// A replica that was down applies the check late, but to the same state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_comes_back_is_summed_up_where_the_others_were() {
     in_time(async {

@@ -39,12 +39,13 @@ use tonic::service::Routes;
 use crate::faulty::FaultyEnv;
 
 const CLUSTER: u64 = 7;
-/// How long a condition may take to come true. A lack of descriptors lasts for 20 retries, which can take a second each.
+/// Timeout for a condition to become true. A lack of descriptors lasts for 20 retries, which can
+/// take a second each.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a condition is looked at while no node has changes.
+/// Interval at which a condition is polled while no node reports changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Where each store listens now; shared by all nodes of a test.
+/// The current address of each store, shared by all nodes of a test.
 #[derive(Clone, Default)]
 struct Addresses {
     known: Arc<Mutex<BTreeMap<StoreId, SocketAddr>>>,
@@ -253,12 +254,12 @@ impl Cluster {
         self.disks[&store].set_lacks_descriptors(lacks);
     }
 
-    /// Waits until so many calls of a store got no descriptor.
+    /// Waits until `times` calls of a store have failed for lack of descriptors.
     pub(crate) async fn has_refused_descriptors(&self, store: u64, times: u64) {
         self.disks[&store].has_refused(times).await;
     }
 
-    /// Waits until a store says that it must not go on, and ends what is left of it.
+    /// Waits until a store reports a fatal failure, then stops the rest of it.
     pub(crate) async fn fails(&mut self, store: u64) -> Failure {
         let failure = self
             .eventually("the failure of a store", async || {
@@ -306,7 +307,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until so many groups sleep on each of the stores.
+    /// Waits until `groups` groups hibernate on each of the stores.
     pub(crate) async fn hibernating(&self, stores: &[u64], groups: usize) {
         for store in stores {
             let mut hibernating = self.node(*store).hibernating();
@@ -407,7 +408,8 @@ impl Cluster {
         }
     }
 
-    /// Asks whoever leads a region to make it a part of its neighbour, until it is frozen.
+    /// Asks the source region's leader to merge it into its neighbour, and retries until it is
+    /// frozen.
     pub(crate) async fn freeze(&self, source: u64, target: u64) {
         while !self.try_freeze(source, target).await {}
     }
@@ -434,7 +436,7 @@ impl Cluster {
                 region(&node, target).is_some_and(|it| it.merges.has_absorbed(GroupId(source)));
             has && region(&node, source).is_none()
         };
-        // A frozen one serves nobody until it is known what becomes of it.
+        // A frozen region serves no requests until the merge's outcome is known.
         let is_over_or_serves = async || {
             if self.running.keys().all(is_over) {
                 return Some(true);
@@ -464,7 +466,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until somebody serves a key, and names store and group.
+    /// Waits until a key is served, and returns the serving store and group.
     pub(crate) async fn server_of(&self, key: &[u8]) -> (u64, u64) {
         self.eventually("somebody who serves the key", async || {
             for store in self.running.keys() {
@@ -488,7 +490,7 @@ impl Cluster {
             && matches!(node.read(target(&node, group), None).await, Outcome::Ok(_))
     }
 
-    /// Sets a key that a group was founded with, through whoever leads it now.
+    /// Writes a key in the initial range of group `founded`, through the key's current leader.
     pub(crate) async fn put(&self, founded: u64, key: &str, value: &str) {
         let key = routing_key(founded, key);
         let command = [&key[..], b"=", value.as_bytes()].concat();
@@ -507,7 +509,7 @@ impl Cluster {
         }
     }
 
-    /// What a store holds under a key, applied or not elsewhere.
+    /// Returns a store's local value for a key, regardless of what other stores have applied.
     pub(crate) fn value(&self, store: u64, founded: u64, key: &str) -> Option<Bytes> {
         let snapshot = self.node(store).lsm().snapshot();
         let key = engine_key(&routing_key(founded, key));
@@ -521,7 +523,8 @@ impl Cluster {
         self.eventually(&what, holds).await;
     }
 
-    /// Waits for a condition, not for ever. It is looked at whenever a node has changes.
+    /// Waits for a condition, with a timeout. The condition is checked whenever a node reports
+    /// changes.
     pub(crate) async fn eventually<T>(
         &self,
         what: &str,

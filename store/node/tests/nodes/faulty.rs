@@ -27,7 +27,7 @@ impl FaultyEnv {
         self.lacks_descriptors.store(lacks, Ordering::SeqCst);
     }
 
-    /// Waits until so many calls got no descriptor.
+    /// Waits until `times` calls have failed for lack of descriptors.
     pub(crate) async fn has_refused(&self, times: u64) {
         let mut refused = self.refused.subscribe();
         let waited = refused.wait_for(|refused| *refused >= times).await;

@@ -100,8 +100,8 @@ async fn a_new_member_gets_a_snapshot_and_then_the_log() {
     .await;
 }
 
-/// Three megabytes go through a log of one and a half: it is cut behind flushes while writes go
-/// on, and a member that was away meanwhile comes back by a snapshot.
+/// Writes 3 MB through a 1.5 MB log. The log is truncated after flushes while writes continue, and
+/// a member that was down catches up from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_log_is_cut_and_who_was_away_gets_a_snapshot() {
     in_time(async {
@@ -215,8 +215,8 @@ async fn a_failed_sync_ends_the_process_and_damages_its_replicas() {
     .await;
 }
 
-/// Log and tree need new files all the time here. Without descriptors they wait, and go on when there
-/// are some again; that no process ends is checked at the end.
+/// The log and the tree constantly need new files here. They wait while there are no descriptors,
+/// and continue afterwards. The test finally checks that no process has failed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lack_of_descriptors_on_every_store_damages_nothing() {
     in_time(async {
@@ -226,7 +226,8 @@ async fn a_lack_of_descriptors_on_every_store_damages_nothing() {
         for store in 1..=3 {
             cluster.set_lacks_descriptors(store, true);
         }
-        // Each by itself: a store with a spare file more needs no descriptor until the others go on.
+        // Restore each store independently: one with an extra spare file needs no descriptor until
+        // the others continue.
         let relieve = async |store| {
             cluster.has_refused_descriptors(store, 20).await;
             cluster.set_lacks_descriptors(store, false);
@@ -257,7 +258,7 @@ async fn a_lack_of_descriptors_on_every_store_damages_nothing() {
 /// A damaged replica gets a successor under a new id, which is worth as much as any other (D6).
 async fn replace(cluster: &mut Cluster, damaged: u64) {
     let damage = "tinykv_damaged_regions";
-    // The shard tells of it after its first run, the node answers before.
+    // The shard reports the damage after its first run, but the node responds before that.
     cluster
         .eventually("word of the damage", async || {
             (cluster.metric(damaged, damage).await == 1).then_some(())
@@ -286,8 +287,9 @@ async fn replace(cluster: &mut Cluster, damaged: u64) {
     assert_eq!((status.peer.id, status.damaged), (successor.id, false));
 }
 
-/// A store that was away while its peer was removed, and whom nobody remembers to dismiss, asks for
-/// itself; the others count what they do not hear, say so on their pages, and tell it that it is gone.
+/// A store was down while its peer was removed, and is never notified, so its peer contacts the
+/// group itself. The others count the ignored messages, report them in their metrics, and reply
+/// that the peer is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_was_removed_is_not_heard_and_counted() {
     in_time(async {

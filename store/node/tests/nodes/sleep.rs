@@ -1,4 +1,4 @@
-//! Groups that nobody wants anything of sleep, and are there when somebody does.
+//! Tests that idle groups hibernate and wake up on demand.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn sleepers_whose_leaders_store_dies_elect_another() {
         let old = cluster.leader(1).await;
         cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
         cluster.kill(old).await;
-        // Nobody asks for anything: the other stores notice by themselves.
+        // The other stores detect the failure without any client request.
         let others: Vec<u64> = (1..=3).filter(|store| *store != old).collect();
         cluster
             .eventually("leaders elsewhere", async || {

@@ -1,4 +1,4 @@
-//! What is encoded comes back; what is not encoded never panics.
+//! Tests that messages round-trip and that decoding invalid input never panics.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Entries, configurations and times in messages.
+//! The encoding of entries, configurations and durations within messages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tinykv_raft::{
 };
 use tinykv_replica::{Decoder, Encoder, FormatError};
 
-/// In nanoseconds; what does not fit 64 bits (584 years) is cut to that.
+/// Encodes a duration in nanoseconds, saturating at 64 bits (584 years).
 pub(super) fn put_duration(out: &mut Encoder, duration: Duration) {
     out.u64(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
 }

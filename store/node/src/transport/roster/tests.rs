@@ -1,4 +1,4 @@
-//! Who is let in, and who is not.
+//! Tests of which hellos are admitted and which are rejected.
 
 use super::*;
 use crate::identity::Role;

@@ -1,17 +1,17 @@
-//! The bytes of chunks and of the end.
+//! The encoding of snapshot chunks and of the end frame.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 const FORMAT: u8 = 1;
 
-/// What a whole snapshot amounts to; both sides count.
+/// The totals of a whole snapshot, computed by both the sender and the receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Chunks.
+    /// Number of chunks.
     pub(super) chunks: u64,
-    /// Pairs in them.
+    /// Number of key-value pairs in all chunks.
     pub(super) pairs: u64,
-    /// Bytes of all chunks.
+    /// Total size of all chunks, in bytes.
     pub(super) bytes: u64,
     /// CRC-32C over the payloads of all chunks in order.
     pub(super) crc32c: u32,
@@ -35,7 +35,7 @@ impl Totals {
         out.freeze()
     }
 
-    /// `None` if these are no totals.
+    /// Decodes the totals. Returns `None` if the payload is malformed.
     pub(super) fn decode(payload: &[u8]) -> Option<Totals> {
         let (format, rest) = payload.split_first()?;
         let (chunks, rest) = number(rest)?;
@@ -77,7 +77,8 @@ impl ChunkBuilder {
     }
 }
 
-/// Takes the next pair off a chunk: key, value, rest. `None` if it is malformed.
+/// Splits the next pair off a chunk and returns the key, the value and the rest. Returns `None` if
+/// the chunk is malformed.
 pub(super) fn split_pair(chunk: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (key, rest) = part(chunk)?;
     let (value, rest) = part(rest)?;

@@ -1,4 +1,4 @@
-//! Where received snapshots lie: one folder per handle under the data directory.
+//! Storage for received snapshots: one subdirectory per handle under the data directory.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ const TABLE_BYTES: u64 = 64 << 20;
 /// The table that holds the region's state.
 const STATE_TABLE: &str = "state.sst";
 
-/// The folder of received snapshots. Cheap to clone.
+/// The directory of received snapshots. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SnapshotFiles {
     env: Arc<dyn Env>,
@@ -26,7 +26,7 @@ pub(crate) struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// Opens the folder and removes what no unfinished installation refers to.
+    /// Opens the directory and removes all snapshots that no unfinished installation refers to.
     pub(crate) fn open(
         env: Arc<dyn Env>,
         dir: PathBuf,
@@ -47,7 +47,7 @@ impl SnapshotFiles {
         Ok(files)
     }
 
-    /// Begins a new snapshot.
+    /// Creates the directory for a new snapshot and returns its writer.
     pub(super) fn begin(&self, ranges: Vec<KeyRange>) -> io::Result<SnapshotWriter> {
         let handle = SnapshotHandle(self.env.random_u64());
         let dir = self.dir.join(folder(handle));
@@ -67,8 +67,8 @@ impl SnapshotFiles {
         })
     }
 
-    /// Adds a table with the one pair that does not travel with the data, the region's state,
-    /// and names all tables of the snapshot.
+    /// Adds a table with the region's state, the only pair that is not sent with the data. Returns
+    /// the paths of all the snapshot's tables.
     pub(crate) fn complete(
         &self,
         handle: SnapshotHandle,
@@ -113,8 +113,8 @@ pub(super) struct SnapshotWriter {
     ranges: Vec<KeyRange>,
     table: Option<SstWriter>,
     tables: u32,
-    /// Which of `ranges` the last key lies in. A table has keys of one range only: what stands
-    /// between the ranges, such as the region's state, is none of its business.
+    /// The index in `ranges` of the last key's range. A table holds keys of only one range, so that
+    /// it does not span keys between the ranges, such as the region's state.
     range: Option<usize>,
     last_key: Option<Bytes>,
     totals: Totals,
@@ -125,7 +125,7 @@ impl SnapshotWriter {
         self.handle
     }
 
-    /// Adds the pairs of a chunk. The error is a sentence for the other side and the log.
+    /// Adds the pairs of a chunk. The error is a message for the sender and the log.
     pub(super) fn add(&mut self, chunk: &[u8]) -> Result<(), String> {
         let mut rest = chunk;
         let mut pairs = 0;
@@ -139,11 +139,11 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Completes the tables if the whole is what the sender says it is.
+    /// Finishes the tables if the received totals match those of the sender.
     pub(super) fn finish(mut self, expected: Totals) -> Result<SnapshotHandle, String> {
         if self.totals != expected {
             return Err(format!(
-                "the snapshot amounts to {:?} instead of {expected:?}",
+                "the snapshot has {:?} instead of {expected:?}",
                 self.totals
             ));
         }

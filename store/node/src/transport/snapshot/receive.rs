@@ -18,7 +18,7 @@ use crate::transport::refusal::Refused;
 use crate::transport::roster::Guest;
 use crate::transport::service::{check, may_speak};
 
-/// Snapshots received at once; a further one is refused and sent again later.
+/// Maximum number of snapshots received concurrently. Further ones are rejected and resent later.
 const RECEIVE_MAX: usize = 4;
 
 /// Receives snapshots. Cheap to clone.
@@ -38,8 +38,9 @@ struct Inner {
 }
 
 impl SnapshotReceiver {
-    /// `ranges` says which engine keys a region may hold; `has_space` whether there is room for a
-    /// snapshot now; `done` is told of every snapshot that arrived whole.
+    /// Creates a receiver. `ranges` returns the engine ranges that a region may hold, and
+    /// `has_space` whether there is currently space for a snapshot. `done` is called for each
+    /// complete snapshot.
     pub(crate) fn new(
         store: StoreId,
         files: SnapshotFiles,
@@ -61,7 +62,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Receives the rest of a stream behind its hello.
+    /// Receives the rest of a snapshot stream after its hello.
     pub(in crate::transport) async fn receive(
         &self,
         shared: &Shared,
@@ -162,7 +163,7 @@ impl SnapshotReceiver {
                     let finished = self.on_disk(move || writer.finish(expected)).await?;
                     return finished.map(|_| ()).map_err(Status::data_loss);
                 }
-                _ => return Err(Status::aborted("the stream ended before its end")),
+                _ => return Err(Status::aborted("the stream ended prematurely")),
             }
         }
     }
@@ -194,8 +195,8 @@ impl SnapshotReceiver {
     }
 }
 
-/// A snapshot that is still coming in. A receiver that gives up, or is dropped where it waits
-/// because the connection is gone, leaves no files behind.
+/// A guard that removes a partly received snapshot's files. It covers both a failed receive and a
+/// future that is dropped because the connection closed.
 struct Unfinished<'a> {
     receiver: &'a SnapshotReceiver,
     handle: Option<SnapshotHandle>,

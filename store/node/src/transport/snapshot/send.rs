@@ -18,16 +18,17 @@ use crate::transport::codec::{SnapshotHeader, encode_snapshot_header};
 use crate::transport::connection::{open, seal};
 use crate::transport::{Shared, Transport};
 
-/// Snapshots sent at once; further ones wait, holding nothing but a view of the tree.
+/// Maximum number of snapshots sent concurrently. Further ones wait and hold only a view of the
+/// tree.
 const SEND_MAX: usize = 4;
-/// A chunk is closed when it has reached this size.
+/// Size at which a chunk is closed, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
-/// Chunks between the disk and the socket.
+/// Maximum number of chunks buffered between the disk and the socket.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// After a failure the same region is sent there again so much later at the earliest: a receiver without
-/// space refuses at once.
+/// Minimum delay before a failed snapshot is resent to the same peer. It is needed because a
+/// receiver without space rejects snapshots immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
-/// A receiver that takes nothing for this long is given up.
+/// The transfer is aborted if the receiver accepts nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// Sends snapshots. Cheap to clone.
@@ -44,7 +45,7 @@ struct Inner {
 }
 
 impl SnapshotSender {
-    /// Each snapshot is throttled to `bytes_per_second`.
+    /// Creates a sender that throttles each snapshot to `bytes_per_second`.
     pub(crate) fn new(transport: &Transport, pool: Pool, bytes_per_second: u64) -> SnapshotSender {
         SnapshotSender {
             inner: Arc::new(Inner {
@@ -56,7 +57,8 @@ impl SnapshotSender {
         }
     }
 
-    /// Sends what `view` shows of the snapshot's ranges, then says whether all of it arrived.
+    /// Starts sending the snapshot's ranges from `view`. Calls `done` with whether all data
+    /// arrived.
     pub(crate) fn start(
         &self,
         send: SnapshotSend,
@@ -109,7 +111,8 @@ impl Inner {
             Ok::<Totals, String>(totals)
         };
         let call = client.send_snapshot(ReceiverStream::new(receiver));
-        // The call ends early only by a refusal, which says more than the feed that it cuts off.
+        // The call ends early only on a rejection, whose status is more informative than an error
+        // from the interrupted feed.
         tokio::pin!(feed, call);
         tokio::select! {
             fed = &mut feed => {
@@ -156,12 +159,12 @@ async fn put(requests: &mpsc::Sender<SnapshotRequest>, kind: Kind) -> Result<(),
     match requests.send_timeout(request, STALL_MAX).await {
         Ok(()) => Ok(()),
         Err(mpsc::error::SendTimeoutError::Timeout(_)) => Err("the receiver is stalled".to_owned()),
-        // The call knows why; it is polled beside this and wins.
+        // The call is polled concurrently and reports why the channel closed.
         Err(mpsc::error::SendTimeoutError::Closed(_)) => std::future::pending().await,
     }
 }
 
-/// Walks over the ranges of a snapshot, a chunk at a time.
+/// A cursor that reads a snapshot's ranges one chunk at a time.
 struct Cursor {
     view: Snapshot,
     ranges: VecDeque<KeyRange>,
@@ -180,7 +183,7 @@ impl Cursor {
         }
     }
 
-    /// The next pairs; `None` at the end.
+    /// Returns the next chunk of pairs, or `None` at the end.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, LsmError> {
         let mut chunk = ChunkBuilder::default();
         while chunk.len() < CHUNK_BYTES {

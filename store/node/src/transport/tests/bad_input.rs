@@ -1,4 +1,4 @@
-//! What somebody sends who is no store of ours, or one that has lost its mind.
+//! Tests with input from foreign or malfunctioning senders.
 
 use bytes::Bytes;
 use tinykv_proto::peer::deliver_request::Kind;
@@ -55,7 +55,8 @@ impl Listener {
         self.end.transport.shared.metrics.refused(reason).get()
     }
 
-    /// What is refused for a reason is counted once, and the next one is heard as if nothing was.
+    /// Asserts that the input is rejected and counted once under `reason`, and that the next stream
+    /// is processed normally.
     async fn refuses(&self, reason: &'static str, elements: Vec<Kind>, code: Code) {
         let before = self.refused(reason);
         assert_eq!(self.deliver(elements).await, Err(code), "{reason}");
