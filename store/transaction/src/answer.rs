@@ -1,4 +1,4 @@
-//! The answers to commands, and the reasons why a command is refused.
+//! The results of commands, and the reasons for rejecting a command.
 
 use bytes::Bytes;
 
@@ -6,184 +6,190 @@ use crate::Timestamp;
 use crate::command::Assertion;
 use crate::record::{Lock, Version};
 
-/// What became of a command that was carried out.
+/// The result of an executed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// There is nothing more to say.
+    /// The command succeeded and returns no data.
     Done,
-    /// The transaction is committed at this time: the keys of the command are, or it was one phase.
+    /// The transaction is committed at this timestamp, either on the command's keys or as a whole
+    /// in one phase.
     Committed(Timestamp),
     /// The keys are locked.
     Prewritten {
-        /// The transaction commits no earlier, as far as its locks here are concerned; zero unless all of
-        /// them are of an asynchronous commit.
+        /// The earliest commit timestamp that these locks allow. Zero unless they all belong to an
+        /// asynchronous commit.
         min_commit: Timestamp,
     },
-    /// The keys are reserved; the newest value of each.
+    /// The keys are locked pessimistically. Holds the newest value of each.
     Reserved(Vec<Option<Version>>),
-    /// The transaction lives for so many milliseconds from its start.
+    /// The transaction's TTL, in milliseconds from its start.
     Lives(u64),
-    /// What became of the transaction.
+    /// The transaction's status.
     Status(Status),
-    /// The locks of an asynchronous commit.
+    /// The state of the secondary keys of an asynchronous commit.
     Secondaries(Secondaries),
 }
 
-/// What became of a transaction, by its primary key.
+/// The status of a transaction, according to its primary key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It is open.
+    /// The transaction is in progress.
     Open {
         /// The lock on its primary key.
         lock: Lock,
-        /// Whether it will commit later than the asker began, so that the asker need not wait.
+        /// Whether the transaction will commit after the caller's start, so that the caller need
+        /// not wait.
         is_pushed: bool,
     },
-    /// It was committed.
+    /// The transaction committed at this timestamp.
     Committed(Timestamp),
-    /// It is over and changed nothing.
+    /// The transaction was rolled back.
     RolledBack(RolledBack),
 }
 
-/// How a transaction came to be rolled back.
+/// The reason a transaction is reported as rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RolledBack {
-    /// It had been before.
+    /// The transaction had already been rolled back.
     Earlier,
-    /// Its life was over.
+    /// The transaction's TTL expired.
     Expired,
-    /// The life of its pessimistic lock was over. The lock is gone, but the transaction may live on.
+    /// The transaction's pessimistic lock expired and was removed. The transaction may still be
+    /// running.
     Unlocked,
-    /// There was no trace of it, and it can't come any more.
+    /// The transaction had no record on the key. A rollback record was written to block a late
+    /// prewrite.
     Missing,
-    /// There is no trace of it, and none was left.
+    /// The transaction has no record on the key, and no rollback record was written.
     NoTrace,
-    /// There is no trace of it because it is older than the safe point. It may have been committed; what
-    /// is left of it will not be.
+    /// The transaction has no record and is older than the safe point. It may have committed, but
+    /// its remaining locks will not be committed.
     Forgotten,
 }
 
-/// What the secondary keys of an asynchronous commit say.
+/// The state of the secondary keys of an asynchronous commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Secondaries {
-    /// All of them are locked.
+    /// All the keys are locked.
     Locked(Vec<(Bytes, Lock)>),
-    /// The transaction was committed.
+    /// The transaction committed at this timestamp.
     Committed(Timestamp),
-    /// One is missing: the transaction is rolled back.
+    /// A lock is missing, so the transaction is rolled back.
     RolledBack,
 }
 
-/// Why a command was refused. Nothing was written.
+/// The reason a command was rejected. A rejected command writes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Another transaction has the key.
+    /// Another transaction holds a lock on the key.
     #[error("the key is locked by transaction {}", .lock.start)]
     Locked {
-        /// The key.
+        /// The locked key.
         key: Bytes,
-        /// The lock.
+        /// The other transaction's lock.
         lock: Box<Lock>,
     },
-    /// Somebody else was faster, or the transaction itself is over.
+    /// Another transaction committed the key first, or this transaction was rolled back.
     #[error("write conflict: {}", conflict(.reason, .committed))]
     Conflict {
-        /// The key.
+        /// The conflicting key.
         key: Bytes,
-        /// The transaction that wrote the newest version.
+        /// The start timestamp of the transaction that wrote the newest version.
         by: Timestamp,
-        /// The newest commit.
+        /// The key's newest commit timestamp.
         committed: Timestamp,
-        /// What for the newest commit is compared.
+        /// The kind of conflict.
         reason: Reason,
     },
-    /// A key that must have no value has one.
+    /// A key that must not exist has a value.
     #[error("the key exists already")]
     AlreadyExists {
-        /// The key.
+        /// The existing key.
         key: Bytes,
     },
-    /// What the client believed is wrong.
-    #[error("the client believes that the key {}, which is wrong", believed(.assertion))]
+    /// The client's assertion about a key is false.
+    #[error("the client wrongly asserted that the key {}", believed(.assertion))]
     AssertionFailed {
-        /// The key.
+        /// The key that the assertion is about.
         key: Bytes,
-        /// What it believed.
+        /// The failed assertion.
         assertion: Assertion,
-        /// The transaction that wrote the newest version; zero if there is none.
+        /// The start timestamp of the newest version; zero if there is none.
         start: Timestamp,
-        /// When that was committed.
+        /// The commit timestamp of the newest version; zero if there is none.
         commit: Timestamp,
     },
-    /// The commit timestamp is too early; the client has to draw another.
+    /// The commit timestamp is too early. The client must obtain a new one.
     #[error("the transaction commits at {min_commit} or later, not at {commit}")]
     CommitTooEarly {
-        /// The key.
+        /// The key that could not be committed.
         key: Bytes,
-        /// The timestamp that was tried.
+        /// The rejected commit timestamp.
         commit: Timestamp,
-        /// The earliest that would do.
+        /// The earliest acceptable commit timestamp.
         min_commit: Timestamp,
     },
     /// A key to be committed is not locked by the transaction.
     #[error("TxnLockNotFound: the transaction has no lock on the key")]
     LockNotFound {
-        /// The key.
+        /// The key without a lock.
         key: Bytes,
     },
-    /// There is no trace of a transaction.
+    /// The primary key has no record of the transaction.
     #[error("there is no trace of the transaction on its primary key")]
     NotFound {
-        /// The key that should be its primary.
+        /// The key that was given as the primary.
         primary: Bytes,
     },
     /// The key is not the primary of the transaction.
     #[error("the primary key of the transaction is another one")]
     PrimaryMismatch {
-        /// The key.
+        /// The key that was given as the primary.
         key: Bytes,
-        /// Its lock, which names the primary.
+        /// The key's lock, which names the actual primary.
         lock: Box<Lock>,
     },
-    /// A pessimistic lock that a client relies on is lost, and the key may have changed.
+    /// A pessimistic lock that the client relies on was lost, and the key may have changed.
     #[error("PessimisticLockNotFound: the pessimistic lock on the key was lost")]
     ReservationLost {
-        /// The key.
+        /// The key whose lock was lost.
         key: Bytes,
     },
-    /// The transaction is over, or has gone further.
+    /// The transaction cannot take a pessimistic lock, because it has finished or has already
+    /// prewritten the key.
     #[error("PessimisticLockRolledBack: the transaction can lock no more keys")]
     CannotReserve {
-        /// The key.
+        /// The key that could not be locked.
         key: Bytes,
     },
-    /// The transaction cannot be rolled back.
+    /// The transaction cannot be rolled back, because it committed at this timestamp.
     #[error("the transaction was already committed at {0}")]
     AlreadyCommitted(Timestamp),
     /// The transaction began before the safe point.
     #[error("the transaction is older than the garbage collection safe point")]
     TooOld,
-    /// Nobody knows any more whether it was committed.
+    /// The transaction's outcome is unknown, because its records may have been garbage-collected.
     #[error("the transaction is too old to know whether it was committed")]
     Forgotten,
-    /// A start or commit timestamp that none can be.
+    /// The start or commit timestamp is invalid.
     #[error("no transaction can begin at {start} and commit at {commit}")]
     Timestamps {
-        /// The start.
+        /// The start timestamp.
         start: Timestamp,
-        /// The commit; [`Timestamp::MAX`] if none was given.
+        /// The commit timestamp; [`Timestamp::MAX`] if none was given.
         commit: Timestamp,
     },
 }
 
-/// What a conflict is about.
+/// The kind of a write conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// An optimistic transaction has not seen the newest commit.
     Optimistic,
-    /// A pessimistic transaction checks this key only when it commits.
+    /// A pessimistic transaction deferred this key's conflict check until commit, and the check
+    /// failed.
     Lazy,
-    /// A pessimistic transaction has to look at the key again before it locks it.
+    /// A pessimistic transaction must read the key again before it locks it.
     Pessimistic,
     /// The transaction itself was rolled back.
     SelfRolledBack,

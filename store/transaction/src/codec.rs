@@ -16,40 +16,41 @@
 //! | newest | 0 never had a value, 1 put, 2 delete |
 //! | past | 0 rolled back, 1 committed as lock only, 2 replaced put, 3 replaced delete |
 //!
-//! Integers are little-endian. The flag 1 of a lock is "asynchronous commit". Fields that a kind does
-//! not use are zero, and a record in which they are not is refused: a newer build meant something.
+//! Integers are little-endian. Flag 1 of a lock means "asynchronous commit". Fields that a kind
+//! does not use must be zero. Otherwise the record is rejected, because a newer build may have
+//! given them a meaning.
 
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::Timestamp;
 use crate::record::{Change, Gone, Intent, Lock, Newest, Past, Value, Version};
 
-/// The format of all records.
+/// The format version of all records.
 const FORMAT: u8 = 1;
-/// The part of a kind that says that the value is a body.
+/// The bit of a kind that marks the value as stored in a separate body.
 const BODY: u8 = 0x80;
 /// The flag of a lock whose transaction commits asynchronously.
 const ASYNC: u8 = 1;
 
-/// Why bytes are no record.
+/// An error from decoding a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Written by a newer build, or damaged.
+    /// The format is unknown: the record was written by a newer build, or is damaged.
     #[error("record format {0} is unknown to this build")]
     Format(u8),
-    /// Written by a newer build, or damaged.
+    /// The kind is unknown: the record was written by a newer build, or is damaged.
     #[error("a record of kind {0:#04x} is unknown to this build")]
     Kind(u8),
-    /// The bytes end in the middle of the record.
+    /// The record is truncated.
     #[error("the record is cut short")]
     CutShort,
-    /// Bytes follow the record.
+    /// This number of extra bytes follows the record.
     #[error("{0} bytes follow the record")]
     Trailing(usize),
 }
 
 impl Newest {
-    /// The bytes to store.
+    /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let (kind, value) = match &self.version {
             None => (0, None),
@@ -63,7 +64,7 @@ impl Newest {
         put_value(out, value)
     }
 
-    /// Decodes what [`Newest::encode`] made.
+    /// Decodes a record produced by [`Newest::encode`].
     pub fn decode(record: &Bytes) -> Result<Newest, RecordError> {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
@@ -84,7 +85,7 @@ impl Newest {
 }
 
 impl Past {
-    /// The bytes to store.
+    /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let (kind, commit, until, value) = match self {
             Past::RolledBack => (0, Timestamp::ZERO, Timestamp::ZERO, None),
@@ -104,7 +105,7 @@ impl Past {
         put_value(out, value)
     }
 
-    /// Decodes what [`Past::encode`] made.
+    /// Decodes a record produced by [`Past::encode`].
     pub fn decode(record: &Bytes) -> Result<Past, RecordError> {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
@@ -125,7 +126,7 @@ impl Past {
 }
 
 impl Lock {
-    /// The bytes to store.
+    /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
         let (kind, value) = match &self.intent {
             Intent::Change(change) => change_parts(change, 0),
@@ -149,7 +150,7 @@ impl Lock {
         put_value(out, value)
     }
 
-    /// Decodes what [`Lock::encode`] made.
+    /// Decodes a record produced by [`Lock::encode`].
     pub fn decode(record: &Bytes) -> Result<Lock, RecordError> {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
@@ -163,7 +164,7 @@ impl Lock {
         let min_commit = timestamp(&mut input)?;
         let size = input.u64()?;
         let primary = input.bytes()?;
-        // Grows with what is really there, so that a wild count costs nothing.
+        // Not preallocated, so that a corrupt count cannot cause a huge allocation.
         let mut secondaries = Vec::new();
         for _ in 0..input.u32()? {
             secondaries.push(input.bytes()?);
@@ -189,7 +190,7 @@ impl Lock {
 }
 
 impl Gone {
-    /// The bytes to store.
+    /// Encodes the record for storage.
     pub fn encode(self) -> Bytes {
         let mut out = Vec::with_capacity(9);
         out.put_u8(FORMAT);
@@ -197,7 +198,7 @@ impl Gone {
         Bytes::from(out)
     }
 
-    /// Decodes what [`Gone::encode`] made.
+    /// Decodes a record produced by [`Gone::encode`].
     pub fn decode(record: &Bytes) -> Result<Gone, RecordError> {
         let mut input = Input::open(record)?;
         let until = timestamp(&mut input)?;
@@ -206,7 +207,7 @@ impl Gone {
     }
 }
 
-/// The kind of a change, counted from that of a put, and its value.
+/// Returns a change's kind byte and value. `put` is the kind byte of a put in this type of record.
 fn change_parts(change: &Change, put: u8) -> (u8, Option<&Value>) {
     match change {
         Change::Put(value @ Value::Inline(_)) => (put, Some(value)),
@@ -215,7 +216,7 @@ fn change_parts(change: &Change, put: u8) -> (u8, Option<&Value>) {
     }
 }
 
-/// The change that a kind and the rest of a record say.
+/// Decodes a change from its kind byte and the rest of the record.
 fn change(kind: u8, put: u8, input: &mut Input) -> Result<Change, RecordError> {
     if kind == put {
         Ok(Change::Put(Value::Inline(input.rest())))
@@ -254,11 +255,11 @@ fn timestamp(input: &mut Input) -> Result<Timestamp, RecordError> {
     input.u64().map(Timestamp)
 }
 
-/// What is left to decode.
+/// The bytes that remain to be decoded.
 struct Input(Bytes);
 
 impl Input {
-    /// Behind the format, which must be the one that is written today.
+    /// Starts decoding a record after checking that its format byte is the current one.
     fn open(record: &Bytes) -> Result<Input, RecordError> {
         let mut input = Input(record.clone());
         match input.u8()? {
@@ -286,12 +287,12 @@ impl Input {
         }
     }
 
-    /// Everything that is left.
+    /// Takes all remaining bytes.
     fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.0)
     }
 
-    /// Nothing may be left.
+    /// Finishes decoding, and returns an error if any bytes remain.
     fn close(self) -> Result<(), RecordError> {
         match self.0.len() {
             0 => Ok(()),

@@ -1,192 +1,196 @@
-//! What clients ask for, as it stands in the log of a region.
+//! Transactional commands, as they are stored in a region's log.
 
 use bytes::Bytes;
 
 use crate::Timestamp;
 
-/// A command on keys of one region. Its keys are those of the users.
+/// A command on keys of one region. The keys are user keys, not engine keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Locks the keys of a transaction together with their new values; the first half of a commit, or
-    /// all of it.
+    /// Locks a transaction's keys and stores their new values. This is the first phase of a commit,
+    /// or all of a one-phase commit.
     Prewrite(Prewrite),
-    /// Makes visible what is locked.
+    /// Commits the prewritten keys, which makes their new values visible.
     Commit {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// When it is committed.
+        /// The commit timestamp.
         commit: Timestamp,
-        /// Its keys.
+        /// The keys to commit.
         keys: Vec<Bytes>,
     },
-    /// Takes back what is locked, and keeps out what may still come.
+    /// Removes a transaction's locks, and blocks prewrites that arrive later.
     RollBack {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// Its keys.
+        /// The keys to roll back.
         keys: Vec<Bytes>,
     },
-    /// Reserves keys for a pessimistic transaction.
+    /// Acquires pessimistic locks.
     LockKeys(LockKeys),
-    /// Gives reserved keys back. The transaction goes on.
+    /// Releases pessimistic locks without ending the transaction.
     UnlockKeys {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// Locks that were renewed later than this stay.
+        /// Locks with a later `for_update` timestamp than this are kept.
         for_update: Timestamp,
-        /// The keys.
+        /// The keys to unlock.
         keys: Vec<Bytes>,
     },
-    /// Prolongs the life of a transaction.
+    /// Extends a transaction's TTL.
     Heartbeat {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// Its primary key.
+        /// The transaction's primary key.
         primary: Bytes,
-        /// The life it needs, in milliseconds from its start.
+        /// The requested TTL, in milliseconds from the transaction's start.
         ttl_ms: u64,
     },
-    /// Asks what became of a transaction, and ends it if its life is over.
+    /// Returns a transaction's status, and rolls it back if it has expired.
     CheckStatus(CheckStatus),
-    /// Asks for the locks of an asynchronous commit; a missing one ends the transaction.
+    /// Returns the secondary locks of an asynchronous commit. A missing lock rolls the transaction
+    /// back.
     CheckSecondaries {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// Its keys, without the primary.
+        /// The secondary keys to check.
         keys: Vec<Bytes>,
     },
-    /// Carries out the fate of a transaction that its primary has decided.
+    /// Commits or rolls back a transaction's locks, as decided at its primary key.
     Resolve {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start: Timestamp,
-        /// When it was committed; `None`: it was rolled back.
+        /// The commit timestamp, or `None` if the transaction was rolled back.
         commit: Option<Timestamp>,
-        /// The keys.
+        /// The keys whose locks are resolved.
         keys: Vec<Bytes>,
     },
 }
 
-/// The first half of a commit, or all of it.
+/// The first phase of a commit, or all of a one-phase commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prewrite {
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start: Timestamp,
-    /// The key whose fate is that of the transaction.
+    /// The primary key, whose state decides the transaction's outcome.
     pub primary: Bytes,
-    /// Life in milliseconds, counted from the start.
+    /// The TTL of the locks, in milliseconds from the transaction's start.
     pub ttl_ms: u64,
-    /// How many keys the transaction has.
+    /// The number of keys in the transaction.
     pub size: u64,
-    /// Up to where a pessimistic transaction has seen its keys; zero for an optimistic one.
+    /// The timestamp at which a pessimistic transaction read its keys; zero for an optimistic one.
     pub for_update: Timestamp,
-    /// The transaction must not commit earlier. Zero: its client does not say.
+    /// The earliest allowed commit timestamp; zero if the client gives none.
     pub min_commit: Timestamp,
-    /// The transaction must not commit later without a timestamp of its own. Zero: no limit.
+    /// The latest commit timestamp that may be chosen for the client; zero means no limit. Beyond
+    /// it, the client must obtain its own.
     pub max_commit: Timestamp,
-    /// The commit timestamp that the leader chose for a commit in one phase or an asynchronous one. Zero:
+    /// The commit timestamp that the leader chose for a one-phase or asynchronous commit; zero if
     /// the client commits in two phases.
     pub chosen: Timestamp,
-    /// Whether this is the whole transaction, to be committed at once if that is possible.
+    /// Whether this is the whole transaction and should be committed immediately if possible.
     pub is_one_phase: bool,
-    /// Whether the transaction is committed as soon as all its locks are there.
+    /// Whether the transaction counts as committed as soon as all its locks are written.
     pub is_async: bool,
-    /// The other keys of an asynchronous commit.
+    /// The secondary keys of an asynchronous commit.
     pub secondaries: Vec<Bytes>,
-    /// What to do.
+    /// The operations on the keys.
     pub mutations: Vec<Mutation>,
 }
 
-/// What a transaction does with a key.
+/// A transaction's operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mutation {
-    /// The key.
+    /// The user key.
     pub key: Bytes,
-    /// What to do.
+    /// The operation to perform.
     pub action: Action,
-    /// What must be checked before.
+    /// The conflict check to perform first.
     pub check: Check,
-    /// What the client believes about the key.
+    /// The client's assertion about whether the key exists.
     pub assertion: Option<Assertion>,
 }
 
-/// What a mutation does.
+/// The operation that a mutation performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Stores a value.
     Put(Bytes),
-    /// Stores a value; the key must have none.
+    /// Stores a value; the key must not exist.
     Insert(Bytes),
     /// Removes the value.
     Delete,
     /// Only locks the key.
     Lock,
-    /// Only locks the key; it must have no value.
+    /// Only locks the key; the key must not exist.
     CheckNotExists,
 }
 
-/// What keeps a mutation from overwriting what its transaction has not seen.
+/// The check that keeps a mutation from overwriting a commit that its transaction has not seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// Nobody may have committed since the start.
+    /// No other transaction may have committed the key since this one started.
     Conflicts,
-    /// The key is locked by the transaction already; if that lock was lost, nobody may have committed.
+    /// The transaction already holds a pessimistic lock on the key. If that lock was lost, no other
+    /// transaction may have committed the key since this one started.
     Locked,
-    /// Nothing: a pessimistic transaction that writes blindly.
+    /// No conflict check, for a blind write of a pessimistic transaction.
     Nothing,
 }
 
-/// What a client believes about a key.
+/// A client's assertion about whether a key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assertion {
-    /// It has a value.
+    /// The key has a value.
     Exists,
-    /// It has none.
+    /// The key has no value.
     NotExists,
 }
 
-/// Reserves keys for a pessimistic transaction.
+/// A request to acquire pessimistic locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockKeys {
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start: Timestamp,
-    /// The key whose fate is that of the transaction.
+    /// The primary key, whose state decides the transaction's outcome.
     pub primary: Bytes,
-    /// Life in milliseconds, counted from the start.
+    /// The TTL of the locks, in milliseconds from the transaction's start.
     pub ttl_ms: u64,
-    /// What is committed up to here has been seen.
+    /// The timestamp up to which the transaction has seen all commits.
     pub for_update: Timestamp,
-    /// The transaction must not commit earlier; zero: its client does not say.
+    /// The earliest allowed commit timestamp; zero if the client gives none.
     pub min_commit: Timestamp,
-    /// Whether a key without a value stays free.
+    /// Whether keys without a value are left unlocked.
     pub only_if_exists: bool,
-    /// The keys, and what is believed about them.
+    /// The keys to lock, each with an optional assertion.
     pub keys: Vec<(Bytes, Option<Assertion>)>,
 }
 
-/// Asks what became of a transaction.
+/// A request for a transaction's status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckStatus {
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start: Timestamp,
-    /// Its primary key, as the lock says that was met.
+    /// The transaction's primary key, according to the lock that the caller found.
     pub primary: Bytes,
-    /// When the asker's transaction began: the commit is pushed beyond it. Zero: it is not to be pushed;
-    /// [`Timestamp::MAX`]: the asker reads the newest.
+    /// The caller's start timestamp, beyond which the commit is pushed. Zero means no push;
+    /// [`Timestamp::MAX`] means that the caller reads the newest version.
     pub caller: Timestamp,
-    /// The present; [`Timestamp::MAX`]: every life is over.
+    /// The current time. With [`Timestamp::MAX`], every lock counts as expired.
     pub now: Timestamp,
-    /// Whether a transaction without a trace is rolled back, so that it can't come any more.
+    /// Whether to roll back a transaction that has no record, which blocks a late prewrite.
     pub rolls_back_missing: bool,
-    /// Whether an asynchronous commit counts as an ordinary one.
+    /// Whether to treat an asynchronous commit as an ordinary two-phase commit.
     pub is_forced_sync: bool,
-    /// Whether the lock that was met is pessimistic: an expired one goes, and leaves no trace.
+    /// Whether the lock that the caller found is pessimistic. An expired pessimistic lock is then
+    /// removed without a rollback record.
     pub is_about_pessimistic: bool,
-    /// Whether the asker understands that the key is not the primary.
+    /// Whether the caller can handle the error that the key is not the primary.
     pub verifies_primary: bool,
 }
 
 impl Prewrite {
-    /// Whether a refusal may tell whether a key has a value.
+    /// Returns whether a rejection may reveal whether a key has a value.
     pub fn tells_values(&self) -> bool {
         let tells = |it: &Mutation| {
             it.assertion.is_some()
@@ -197,7 +201,7 @@ impl Prewrite {
 }
 
 impl Command {
-    /// The transaction it is about.
+    /// Returns the start timestamp of the command's transaction.
     pub fn start(&self) -> Timestamp {
         match self {
             Command::Prewrite(prewrite) => prewrite.start,
@@ -212,7 +216,7 @@ impl Command {
         }
     }
 
-    /// When it says that the transaction is committed.
+    /// Returns the commit timestamp that the command specifies, if any.
     pub fn commit(&self) -> Option<Timestamp> {
         match self {
             Command::Commit { commit, .. } => Some(*commit),
@@ -221,7 +225,7 @@ impl Command {
         }
     }
 
-    /// The timestamps in it that its client has drawn from placement, zeros where there are fewer.
+    /// Returns the command's timestamps that the client obtained from placement, padded with zeros.
     pub fn drawn(&self) -> [Timestamp; 3] {
         let (second, third) = match self {
             Command::Prewrite(prewrite) => (prewrite.for_update, Timestamp::ZERO),
@@ -233,8 +237,8 @@ impl Command {
         [self.start(), second, third]
     }
 
-    /// The timestamp in it that its client may have computed from one that was drawn, and that may be one
-    /// above it; zero if there is none.
+    /// Returns the timestamp that the client may have derived from one it obtained, or zero if
+    /// there is none. It may exceed the obtained timestamp by one.
     pub fn computed(&self) -> Timestamp {
         match self {
             Command::Prewrite(prewrite) => prewrite.min_commit,
@@ -243,7 +247,7 @@ impl Command {
         }
     }
 
-    /// Whether locks may be gone after it.
+    /// Returns whether the command may release locks.
     pub fn may_release(&self) -> bool {
         match self {
             Command::Commit { .. }
@@ -256,7 +260,7 @@ impl Command {
         }
     }
 
-    /// The keys it decides about, in the order of the slots that [`crate::decide()`] takes.
+    /// Returns the command's keys, in the order of the slots that [`crate::decide()`] takes.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         let count = match self {
             Command::Prewrite(prewrite) => prewrite.mutations.len(),

@@ -1,47 +1,47 @@
-//! Transactions over all regions: what is stored for them, and every decision about it, as pure
-//! functions.
+//! Cross-region transactions: their stored records, and all decisions about them as pure functions.
 //!
-//! The protocol is Percolator's, as TiKV's clients speak it. A transaction reads at the timestamp at which
-//! it began, its *start*, which is also its name. To commit it locks its keys together with their new
-//! values (*prewrite*), and draws a *commit* timestamp. Then one of its keys, the *primary*, is committed.
-//! That decides the transaction: whoever meets a lock elsewhere asks the primary, and carries out what it
-//! says.
+//! The protocol is Percolator, as used by TiKV's clients. A transaction reads at its *start*
+//! timestamp, which also identifies it. To commit, it locks its keys and stores their new values
+//! (*prewrite*), then obtains a *commit* timestamp. Committing one of its keys, the *primary*,
+//! decides the transaction. A client that finds a lock on another key checks the primary and
+//! resolves the lock accordingly.
 //!
-//! Two shorter ways save a client time. An *asynchronous commit* is committed as soon as all its locks are
-//! there: each names the earliest commit timestamp it allows, and the latest of them is the one. A *commit
-//! in one phase* is for transactions whose keys are in one region: the prewrite commits them, and no lock is
-//! ever written. In both, a leader chooses the timestamp before it proposes the command, and it travels
-//! in the command, so that all replicas agree.
+//! Two optimisations reduce commit latency. An *asynchronous commit* is committed as soon as all
+//! its locks are written. Each lock names the earliest commit timestamp it allows, and the maximum
+//! of these is the commit timestamp. A *one-phase commit* applies if all keys are in one region:
+//! the prewrite commits them, and no lock is written. In both cases the leader chooses the
+//! timestamp before proposing, and includes it in the command so that all replicas agree.
 //!
-//! # How a command is decided
+//! # Executing a command
 //!
-//! Each command is one entry of a region's log, decided when it is applied. [`Slot::load`] reads the
-//! records it needs: for each key the lock, the newest version, and what became of the transaction there.
-//! None of them has to be searched for. Then [`decide()`] says what is written and answered. There are no
-//! latches and no locks in memory that could disagree with the log.
+//! Each command is one entry in a region's log, and is decided when it is applied. [`Slot::load`]
+//! reads three records per key: the lock, the newest version, and the transaction's outcome on that
+//! key. All three are point lookups. [`decide()`] then returns the writes and the result. There are
+//! no latches or in-memory locks that could disagree with the log.
 //!
-//! # What holds
+//! # Invariants
 //!
-//! - A transaction has one fate on a key, and it is kept: as the newest version, or as a record of its own.
-//!   So a command that comes again, however late, gets the first answer and changes nothing.
-//! - A transaction that was rolled back can't come any more: the record keeps its prewrite out.
-//! - What nobody needs any more by the region's *safe point* is taken for gone, whether a compaction has
-//!   dropped it here or not. Transactions that began before it may lock nothing, so that no conflict is
-//!   overlooked.
+//! - A transaction has one outcome on a key, stored as the newest version or as a separate record.
+//!   A repeated command, however late, therefore gets the original result and changes nothing.
+//! - A rolled-back transaction cannot prewrite again, because its rollback record blocks that.
+//! - Records made obsolete by the region's *safe point* are treated as absent, whether or not a
+//!   local compaction has dropped them. Transactions that started before the safe point may not
+//!   take locks, so no conflict is missed.
 //! - No decision reads or moves a long value: see [`record`].
 //!
-//! # Where this departs from TiKV
+//! # Differences from TiKV
 //!
-//! - The newest version of a key stands in place and is moved aside when it is replaced, so that reading
-//!   the present costs two look-ups however often a key was overwritten.
-//! - What became of a transaction is found by its start, not by its commit timestamp. A chosen commit
-//!   timestamp may equal the start of another transaction; here their records cannot meet.
-//! - A key that is only checked (`CheckNotExists`) is locked as well. Clients name it among the keys of a
-//!   transaction, and a missing lock would roll back what was committed.
-//! - Only its primary ends a transaction for its age ([`CheckStatus`]), whatever the asker says.
+//! - A key's newest version is stored at a fixed engine key and moved aside when it is replaced.
+//!   Reading the latest value thus costs two lookups, however often the key was overwritten.
+//! - A transaction's outcome is indexed by its start timestamp, not its commit timestamp. A chosen
+//!   commit timestamp may equal another transaction's start, but their records cannot collide.
+//! - A key that is only checked (`CheckNotExists`) is also locked. Clients list it among the
+//!   transaction's keys, and a missing lock would roll back a committed transaction.
+//! - An expired transaction is rolled back only at its primary key ([`CheckStatus`]), regardless of
+//!   what the caller requests.
 //!
-//! Whole histories of clients that die, repeat themselves and come late run against this crate in its
-//! tests, together with the mistakes that those tests have to find.
+//! The tests run random histories in which clients crash, repeat requests and arrive late. They
+//! also inject bugs that these histories must detect.
 //!
 //! [`CheckStatus`]: command::CheckStatus
 

@@ -1,4 +1,4 @@
-//! What a reader sees of a key.
+//! Visibility rules for reading a key at a timestamp.
 
 use std::ops::Range;
 
@@ -8,42 +8,45 @@ use tinykv_keys::engine;
 use crate::Timestamp;
 use crate::record::{Change, Intent, Lock, Newest, Past, Value, Version};
 
-/// A reader, and what it has found out about transactions it met.
+/// A reader's timestamp, and its knowledge of the transactions whose locks it has found.
 #[derive(Clone, Debug, Default)]
 pub struct Reader {
-    /// What is committed up to here is seen. [`Timestamp::MAX`]: the newest.
+    /// The read timestamp: commits up to it are visible. [`Timestamp::MAX`] reads the newest
+    /// version.
     pub version: Timestamp,
-    /// Transactions that will commit later, or not at all.
+    /// Start timestamps of transactions that will commit after `version`, or never.
     pub resolved: Vec<Timestamp>,
-    /// Transactions that are committed, no later than `version`.
+    /// Start timestamps of transactions that committed at or before `version`.
     pub committed: Vec<Timestamp>,
-    /// Whether it reads this key alone. Who reads several at [`Timestamp::MAX`] could see one half of a
-    /// transaction.
+    /// Whether only one key is read. A read of several keys at [`Timestamp::MAX`] could otherwise
+    /// see part of a transaction.
     pub is_single: bool,
 }
 
-/// What a reader sees.
+/// The result of reading a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// This value.
+    /// The key has a visible value.
     Value {
         /// The value.
         value: Value,
-        /// The transaction that wrote it.
+        /// The start timestamp of the transaction that wrote the value.
         start: Timestamp,
-        /// When it was committed; `None` if only the reader knows.
+        /// The commit timestamp; `None` if the value comes from a lock that the reader knows is
+        /// committed.
         commit: Option<Timestamp>,
     },
-    /// That there is none.
+    /// The key has no visible value.
     Nothing,
-    /// The lock of a transaction that may commit at a time the reader has to see.
+    /// The key is locked by a transaction that may commit at or before the read timestamp.
     Locked(Lock),
-    /// Nothing here: a version that has been replaced since, if any ([`past_range`]).
+    /// The newest version is too recent. The visible one, if any, is among the replaced versions
+    /// ([`past_range`]).
     Replaced,
 }
 
 impl Reader {
-    /// Looks at the lock and the newest version of a key.
+    /// Determines the result of a read from a key's lock and newest version.
     pub fn see(&self, key: &[u8], lock: Option<&Lock>, newest: &Newest) -> Seen {
         if let Some(lock) = lock.filter(|lock| !self.passes(key, lock)) {
             return match &lock.intent {
@@ -64,7 +67,8 @@ impl Reader {
         }
     }
 
-    /// What a replaced version shows; `None` if it was not the newest at the reader's time.
+    /// Returns the result of reading a replaced version, or `None` if it was not the newest at the
+    /// read timestamp.
     pub fn see_past(&self, start: Timestamp, past: &Past) -> Option<Seen> {
         match past {
             Past::Replaced {
@@ -78,10 +82,10 @@ impl Reader {
         }
     }
 
-    /// Whether a lock does not concern the reader.
+    /// Returns whether the reader can ignore a lock.
     fn passes(&self, key: &[u8], lock: &Lock) -> bool {
-        // Whoever reads the newest of one key may be served before a commit that nobody was told of. An
-        // asynchronous one may have been told already.
+        // A single-key read of the newest version may be ordered before an unacknowledged commit.
+        // An asynchronous commit, however, may already have been acknowledged.
         let is_unknown = self.version == Timestamp::MAX && self.is_single;
         lock.start > self.version
             || lock.min_commit > self.version
@@ -91,8 +95,8 @@ impl Reader {
     }
 }
 
-/// Where the versions of a key stand that a reader at `version` may have to see. Transactions begin and
-/// commit in different orders, so all of them have to be looked at.
+/// Returns the engine range of the replaced versions that may be visible at `version`. The caller
+/// must scan all of it, because start order and commit order can differ.
 pub fn past_range(key: &[u8], version: Timestamp) -> Range<Bytes> {
     let at = |start: Timestamp| Bytes::from(engine::past(key, start.0));
     at(version)..at(Timestamp::ZERO)

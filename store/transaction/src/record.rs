@@ -1,122 +1,122 @@
-//! What is stored about a transactional key.
+//! The records stored for a transactional key.
 //!
-//! Each record stands at an engine key of its own ([`tinykv_keys::engine`]); `codec` says how it is
-//! encoded. A long value is written once, as a *body*, by the command that first brings it. The
-//! records say only how long it is, so that no decision ever reads or moves one.
+//! Each record has its own engine key ([`tinykv_keys::engine`]); `codec` describes the encoding. A
+//! long value is written once, as a *body*, by the first command that carries it. The records store
+//! only its length, so no decision ever reads or moves a long value.
 
 use bytes::Bytes;
 
 use crate::Timestamp;
 
-/// Values up to this length stand in the records; longer ones are bodies.
+/// Maximum length of a value stored inline in a record. Longer values are stored as bodies.
 pub const INLINE_BYTES_MAX: usize = 4096;
 
-/// A value, or where it is.
+/// An inline value, or a reference to a separately stored body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// The value itself.
     Inline(Bytes),
-    /// It stands as the body of the transaction that wrote it.
+    /// The value is stored as a body, keyed by the transaction that wrote it.
     Body {
-        /// Its length in bytes.
+        /// The value's length in bytes.
         len: u32,
     },
 }
 
-/// What a transaction does to the value of a key.
+/// A transaction's change to the value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Gives it this one.
+    /// Sets the value.
     Put(Value),
-    /// Removes it.
+    /// Removes the value.
     Delete,
 }
 
-/// What a lock holds its key for.
+/// The purpose of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Intent {
     /// A change, which the commit makes visible.
     Change(Change),
-    /// No change: the key takes part, so that nobody else may change it meanwhile.
+    /// No change. The lock only prevents other transactions from changing the key.
     LockOnly,
-    /// Nothing yet: the transaction has reserved the key and will say later what for. Readers do not
-    /// wait for it.
+    /// A pessimistic lock, whose change is supplied by a later prewrite. Readers do not wait for
+    /// it.
     Pessimistic,
 }
 
 /// The lock of an open transaction on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// What for.
+    /// The lock's purpose.
     pub intent: Intent,
-    /// When the transaction began: its name.
+    /// The start timestamp, which identifies the transaction.
     pub start: Timestamp,
-    /// Life in milliseconds, counted from the start.
+    /// The TTL, in milliseconds from the transaction's start.
     pub ttl_ms: u64,
-    /// Up to where a pessimistic transaction has seen the key; zero for an optimistic one.
+    /// The timestamp at which a pessimistic transaction read the key; zero for an optimistic one.
     pub for_update: Timestamp,
-    /// The transaction does not commit earlier. Zero: it was never asked to say so.
+    /// The earliest allowed commit timestamp; zero if none was set.
     pub min_commit: Timestamp,
-    /// How many keys the transaction has, as its client tells.
+    /// The number of keys in the transaction, as reported by the client.
     pub size: u64,
-    /// The key whose fate is that of the transaction.
+    /// The primary key, whose state decides the transaction's outcome.
     pub primary: Bytes,
-    /// Whether the transaction is committed as soon as all its locks are there.
+    /// Whether the transaction counts as committed as soon as all its locks are written.
     pub is_async: bool,
-    /// The other keys of an asynchronous commit; on its primary alone.
+    /// The secondary keys of an asynchronous commit. Only the primary's lock lists them.
     pub secondaries: Vec<Bytes>,
 }
 
-/// The newest committed version of a key, and what came after it.
+/// The newest committed version of a key, and the latest lock-only commit after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Newest {
     /// The version; `None` if the key never had a value.
     pub version: Option<Version>,
-    /// The newest later commit that only locked the key; zero if there was none.
+    /// The timestamp of the latest lock-only commit after `version`; zero if there was none.
     pub touched: Timestamp,
 }
 
 /// A committed version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// When it was committed.
+    /// The commit timestamp.
     pub commit: Timestamp,
-    /// The transaction.
+    /// The start timestamp of the transaction that wrote the version.
     pub start: Timestamp,
-    /// The value.
+    /// The new value, or a deletion.
     pub change: Change,
 }
 
-/// What became of a transaction on a key.
+/// The record of a finished transaction on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Past {
-    /// It was rolled back, and can't come any more.
+    /// The transaction was rolled back and can never prewrite the key again.
     RolledBack,
-    /// It was committed, and only locked the key.
+    /// The transaction committed, but only locked the key.
     LockOnly {
-        /// When.
+        /// The commit timestamp.
         commit: Timestamp,
     },
-    /// It was committed, and its version has been replaced since.
+    /// The transaction committed, and its version has since been replaced.
     Replaced {
-        /// When it was committed.
+        /// The commit timestamp.
         commit: Timestamp,
-        /// When it was replaced: readers before that see it.
+        /// The commit timestamp of the replacing version. Only earlier reads see this version.
         until: Timestamp,
-        /// The value.
+        /// The version's value, or a deletion.
         change: Change,
     },
 }
 
-/// The body of a transaction is needed by readers before this time alone.
+/// A marker that a transaction's body is needed only by reads before a given timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone {
-    /// When its version was replaced.
+    /// The timestamp at which the body's version was replaced.
     pub until: Timestamp,
 }
 
 impl Lock {
-    /// Whether the life of the transaction is over.
+    /// Returns whether the lock's TTL has expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         let end_ms = self.start.physical_ms().saturating_add(self.ttl_ms);
         now == Timestamp::MAX || end_ms < now.physical_ms()
@@ -124,7 +124,8 @@ impl Lock {
 }
 
 impl Value {
-    /// The value as it stands in a record, and the body that has to be written beside it.
+    /// Returns the value's representation in a record and, for a long value, the body to store
+    /// separately.
     pub fn split(value: &Bytes) -> (Value, Option<Bytes>) {
         match value.len() {
             ..=INLINE_BYTES_MAX => (Value::Inline(value.clone()), None),
@@ -137,21 +138,22 @@ impl Value {
 }
 
 impl Change {
-    /// Whether the value stands as a body.
+    /// Returns whether the value is stored as a body.
     pub fn has_body(&self) -> bool {
         matches!(self, Change::Put(Value::Body { .. }))
     }
 }
 
 impl Newest {
-    /// The newest commit of any kind: what later ones must not have overlooked.
+    /// Returns the timestamp of the newest commit of any kind, which conflict checks compare
+    /// against.
     pub fn last(&self) -> Timestamp {
         let commit = self.version.as_ref().map(|version| version.commit);
         commit.unwrap_or_default().max(self.touched)
     }
 
-    /// Whether nothing needs the record any more, with this safe point: the key has no value, and
-    /// whoever could conflict is refused for its age.
+    /// Returns whether the record can be collected at `safe_point`. That requires that the key has
+    /// no value and that any conflicting transaction is rejected as too old.
     pub fn is_garbage(&self, safe_point: Timestamp) -> bool {
         let has_value = self
             .version
@@ -162,7 +164,7 @@ impl Newest {
 }
 
 impl Past {
-    /// Whether nothing needs the record any more, with this safe point.
+    /// Returns whether the record can be collected at `safe_point`.
     pub fn is_garbage(&self, start: Timestamp, safe_point: Timestamp) -> bool {
         match self {
             Past::RolledBack => start < safe_point,

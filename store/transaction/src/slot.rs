@@ -1,4 +1,4 @@
-//! All that a decision about one key needs.
+//! The stored state that a decision about one key needs.
 
 use bytes::Bytes;
 use tinykv_keys::engine;
@@ -8,38 +8,38 @@ use crate::codec::RecordError;
 use crate::record::{Intent, Lock, Newest, Past, Version};
 use crate::{Command, Timestamp};
 
-/// A key as one transaction finds it.
+/// The state of a key, as seen by one transaction.
 ///
-/// What may have been collected, by the region's safe point, is missing here, whether this replica still
-/// has it on disk or not: all replicas decide alike.
+/// Records that are collectable at the region's safe point are omitted, even if this replica still
+/// has them on disk. All replicas therefore make the same decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slot {
-    /// The key.
+    /// The user key.
     pub key: Bytes,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start: Timestamp,
-    /// Whether the transaction is older than the region's safe point, so that what became of it may have
+    /// Whether the transaction is older than the region's safe point, so that its outcome may have
     /// been collected.
     pub is_old: bool,
-    /// The lock on the key, whoever has it.
+    /// The lock on the key, which may belong to any transaction.
     pub lock: Option<Lock>,
     /// The newest committed version.
     pub newest: Newest,
-    /// What became of the transaction here, if the newest version does not say it.
+    /// The transaction's outcome on this key, unless the newest version records it.
     pub past: Option<Past>,
 }
 
-/// What became of a transaction on a key.
+/// The outcome of a transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It was committed.
+    /// The transaction committed at this timestamp.
     Committed(Timestamp),
-    /// It was rolled back.
+    /// The transaction was rolled back.
     RolledBack,
 }
 
 impl Slot {
-    /// Where the records stand that [`Slot::load`] will ask for.
+    /// Returns the engine keys of the records that [`Slot::load`] will read.
     pub fn wanted(command: &Command) -> Vec<Bytes> {
         let (start, mut buffer) = (command.start().0, Vec::new());
         let of_key =
@@ -47,10 +47,11 @@ impl Slot {
         command.keys().flat_map(of_key).collect()
     }
 
-    /// The slots of a command. `read` is told where the records of one key stand, and returns them.
+    /// Loads the slots of a command. `read` receives the engine keys of one user key's records and
+    /// returns their values.
     ///
     /// # Errors
-    /// A record that cannot be decoded.
+    /// A record cannot be decoded.
     pub fn load(
         command: &Command,
         safe_point: Timestamp,
@@ -78,7 +79,8 @@ impl Slot {
         Ok(slots)
     }
 
-    /// What became of the transaction here; `None`: nothing yet, or it has been collected.
+    /// Returns the transaction's outcome on this key, or `None` if it is undecided or was
+    /// collected.
     pub fn fate(&self) -> Option<Fate> {
         let newest = self.newest.version.as_ref();
         if let Some(version) = newest.filter(|version| version.start == self.start) {
@@ -92,36 +94,36 @@ impl Slot {
         }
     }
 
-    /// The transaction's own lock.
+    /// Returns the transaction's own lock.
     pub fn own_lock(&self) -> Option<&Lock> {
         self.lock.as_ref().filter(|lock| lock.start == self.start)
     }
 
-    /// The transaction's own lock, if it says what the transaction does.
+    /// Returns the transaction's own lock if a prewrite created it.
     pub fn prewritten(&self) -> Option<&Lock> {
         self.own_lock()
             .filter(|lock| lock.intent != Intent::Pessimistic)
     }
 
-    /// The transaction's own lock, if it only reserves the key.
+    /// Returns the transaction's own lock if it is pessimistic.
     pub fn reserved(&self) -> Option<&Lock> {
         self.own_lock()
             .filter(|lock| lock.intent == Intent::Pessimistic)
     }
 
-    /// The lock of another transaction.
+    /// Returns the key's lock if another transaction holds it.
     pub fn foreign_lock(&self) -> Option<&Lock> {
         self.lock.as_ref().filter(|lock| lock.start != self.start)
     }
 
-    /// The newest value, as a version; `None` if the key has none.
+    /// Returns the newest version, or `None` if the key has no value.
     pub fn value(&self) -> Option<&Version> {
         let version = self.newest.version.as_ref();
         version.filter(|version| version.change != crate::record::Change::Delete)
     }
 
-    /// Whether nothing is known of the transaction here, and nothing can come any more: it is older than
-    /// the safe point, has no lock, and may not lock.
+    /// Returns whether the transaction has no record on this key and can never get one. It is older
+    /// than the safe point, holds no lock, and may not take one.
     pub fn is_collected(&self) -> bool {
         self.is_old && self.own_lock().is_none() && self.fate().is_none()
     }

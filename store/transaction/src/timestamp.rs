@@ -1,50 +1,51 @@
-//! Points in the order of all transactions.
+//! Timestamps, which order all transactions.
 
 use std::fmt;
 
-/// A timestamp of placement: milliseconds, and a counter within each of them.
+/// A timestamp allocated by placement: milliseconds, and a logical counter within each millisecond.
 ///
-/// Zero is none. [`Timestamp::MAX`] is the version of a reader that wants whatever is newest, and the
-/// present of a client that counts every lock as expired. Neither is ever a start or a commit.
+/// Zero means no timestamp. As a read timestamp, [`Timestamp::MAX`] selects the newest version; as
+/// the current time, it makes every lock count as expired. Neither is a valid start or commit
+/// timestamp.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// None.
+    /// The absence of a timestamp.
     pub const ZERO: Timestamp = Timestamp(0);
-    /// Later than any other.
+    /// A timestamp later than all others.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
 
-    /// The bits of the counter.
+    /// The width of the logical counter, in bits.
     const LOGICAL_BITS: u32 = 18;
 
-    /// The timestamp of a counter within a millisecond.
+    /// Creates a timestamp from milliseconds and a logical counter.
     pub fn new(physical_ms: u64, counter: u64) -> Timestamp {
         Timestamp((physical_ms << Timestamp::LOGICAL_BITS) + counter)
     }
 
-    /// The milliseconds in it.
+    /// Returns the physical part, in milliseconds.
     pub fn physical_ms(self) -> u64 {
         self.0 >> Timestamp::LOGICAL_BITS
     }
 
-    /// The next one.
+    /// Returns the next timestamp, saturating at the maximum.
     pub fn next(self) -> Timestamp {
         Timestamp(self.0.saturating_add(1))
     }
 
-    /// The one before; of none there is none.
+    /// Returns the previous timestamp, saturating at zero.
     pub fn previous(self) -> Timestamp {
         Timestamp(self.0.saturating_sub(1))
     }
 
-    /// Whether a transaction can begin or commit at it.
+    /// Returns whether this is a valid start or commit timestamp.
     pub fn is_point(self) -> bool {
         self != Timestamp::ZERO && self != Timestamp::MAX
     }
 }
 
-/// Milliseconds, and behind a point the counter unless it is zero.
+/// Formats the milliseconds, followed by a dot and the counter if that is not zero.
 impl fmt::Debug for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counter = self.0 % (1 << Timestamp::LOGICAL_BITS);
@@ -56,7 +57,7 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// The number, as clients know it.
+/// Formats the raw number that clients see.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {

@@ -1,4 +1,4 @@
-//! What a decision writes.
+//! The writes that a decision produces.
 
 use bytes::Bytes;
 use tinykv_keys::engine;
@@ -15,10 +15,10 @@ pub enum Write {
     Put {
         /// The engine key.
         key: Bytes,
-        /// The bytes.
+        /// The encoded record or the body.
         value: Bytes,
     },
-    /// Removes one.
+    /// Removes a record or a body.
     Delete {
         /// The engine key.
         key: Bytes,
@@ -30,7 +30,7 @@ pub enum Write {
 pub(crate) struct Writes(pub(crate) Vec<Write>);
 
 impl Writes {
-    /// Makes what the transaction does to a key visible from `commit` on.
+    /// Commits the transaction's intent on a key, which makes it visible from `commit` on.
     pub(crate) fn commit(&mut self, slot: &Slot, commit: Timestamp, intent: &Intent) {
         let change = match intent {
             Intent::Change(change) => change,
@@ -51,7 +51,7 @@ impl Writes {
         self.unlock(slot);
     }
 
-    /// Remembers that the transaction took part with the key, though it did not change it.
+    /// Records that the transaction committed a lock on the key without changing its value.
     fn commit_lock(&mut self, slot: &Slot, commit: Timestamp) {
         self.past(slot, slot.start, &Past::LockOnly { commit });
         let newest = Newest {
@@ -62,7 +62,7 @@ impl Writes {
         self.unlock(slot);
     }
 
-    /// Moves the newest version aside, for readers of the past.
+    /// Moves the newest version to a `Past` record, for reads at earlier timestamps.
     fn replace(&mut self, slot: &Slot, replaced: &Version, until: Timestamp) {
         if replaced.change.has_body() {
             let gone = engine::gone(&slot.key, replaced.start.0);
@@ -79,7 +79,8 @@ impl Writes {
         self.past(slot, replaced.start, &past);
     }
 
-    /// Takes back what the transaction locked, and leaves a record that keeps out what may still come.
+    /// Removes the transaction's lock and body, and writes a rollback record that blocks late
+    /// prewrites.
     pub(crate) fn roll_back(&mut self, slot: &Slot) {
         if let Some(Intent::Change(change)) = slot.own_lock().map(|lock| &lock.intent)
             && change.has_body()
@@ -125,7 +126,7 @@ impl Writes {
 }
 
 impl Intent {
-    /// What the transaction does to the value; `None`: nothing.
+    /// Returns the change to the key's value, or `None` if the lock changes nothing.
     pub fn change(&self) -> Option<&Change> {
         match self {
             Intent::Change(change) => Some(change),

@@ -1,4 +1,4 @@
-//! The second half of a commit, or its opposite.
+//! The second phase of a transaction: commit, rollback and lock resolution.
 
 use super::Decision;
 use crate::Timestamp;
@@ -17,7 +17,7 @@ pub(super) fn commit(commit: Timestamp, slots: &[Slot]) -> Result<Decision, Refu
             }
             (None, Some(Fate::Committed(commit))) => commit,
             (None, _) if slot.is_collected() => return Err(Refusal::Forgotten),
-            // A pessimistic lock says nothing that could be committed.
+            // A pessimistic lock holds no change that could be committed.
             (None, _) => {
                 let key = slot.key.clone();
                 return Err(Refusal::LockNotFound { key });
@@ -54,14 +54,14 @@ pub(super) fn resolve(commit: Option<Timestamp>, slots: &[Slot]) -> Result<Decis
     Ok(Decision::new(Answer::Done, writes))
 }
 
-/// Commits a key that is locked, unless a reader or writer was promised that this comes later.
+/// Commits a prewritten key. Fails if a reader or writer was promised a later commit timestamp.
 fn commit_key(slot: &Slot, commit: Timestamp, writes: &mut Writes) -> Result<(), Refusal> {
     let Some(lock) = slot.prewritten() else {
         return Ok(());
     };
     let last = slot.newest.last();
-    // Equal to the newest commit is possible: that one was chosen by a leader, one above what was drawn
-    // last, and this key was locked without looking at it.
+    // `commit` may equal the newest commit timestamp. That happens if a leader chose the latter as
+    // one above the last allocated timestamp, and this key was locked without being read.
     if commit < lock.min_commit || commit < last {
         return Err(Refusal::CommitTooEarly {
             key: slot.key.clone(),

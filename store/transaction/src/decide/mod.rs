@@ -1,8 +1,8 @@
-//! The decisions: pure functions from what is stored and a command to what is written and answered.
+//! Pure functions that map the stored records and a command to writes and a result.
 //!
-//! A command is carried out as a whole, or refused and writes nothing. Clients send everything again
-//! whose answer they miss, perhaps much later and in another order, so each decision looks first at what
-//! the transaction itself has left: the answer to a repeated command is the first one.
+//! A command either executes completely, or is rejected and writes nothing. Clients resend requests
+//! whose response they miss, possibly much later and out of order. Each decision therefore first
+//! checks the transaction's own records, so that a repeated command gets its original result.
 
 mod finish;
 mod prewrite;
@@ -15,12 +15,12 @@ use crate::command::Command;
 use crate::slot::Slot;
 use crate::write::{Write, Writes};
 
-/// A command that is carried out.
+/// The outcome of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// What its client is told.
+    /// The result to return to the client.
     pub answer: Answer,
-    /// What it changes.
+    /// The writes to apply.
     pub writes: Vec<Write>,
 }
 
@@ -34,7 +34,8 @@ impl Decision {
 /// Decides a command from the slots of its keys, in the order of [`Command::keys`].
 ///
 /// # Errors
-/// Why it is refused: locks of others on any number of its keys, or one other reason.
+/// The reasons for the rejection: either other transactions' locks on one or more keys, or a single
+/// other reason.
 pub fn decide(command: &Command, slots: &[Slot]) -> Result<Decision, Vec<Refusal>> {
     check_timestamps(command).map_err(one)?;
     match command {
@@ -50,7 +51,8 @@ pub fn decide(command: &Command, slots: &[Slot]) -> Result<Decision, Vec<Refusal
     }
 }
 
-/// No transaction begins at "none" or "newest", and none commits before it began.
+/// Checks that the start and commit timestamps are neither zero nor `MAX`, and that the commit is
+/// after the start.
 fn check_timestamps(command: &Command) -> Result<(), Refusal> {
     let (start, commit) = (command.start(), command.commit());
     let is_commit = |commit: Timestamp| commit.is_point() && commit > start;
@@ -67,8 +69,8 @@ fn one(refusal: Refusal) -> Vec<Refusal> {
     vec![refusal]
 }
 
-/// Puts the outcomes of all keys together: the locks of others are told all at once, so that a client can
-/// resolve them in one go; of other reasons the first is told alone.
+/// Combines the outcomes of all keys. Other transactions' locks are returned together, so that the
+/// client can resolve them in one batch. For any other error, only the first is returned.
 fn together<T>(outcomes: impl Iterator<Item = Result<T, Refusal>>) -> Result<Vec<T>, Vec<Refusal>> {
     let (mut passed, mut locked) = (Vec::new(), Vec::new());
     for outcome in outcomes {

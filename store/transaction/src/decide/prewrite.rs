@@ -1,4 +1,4 @@
-//! The first half of a commit, or all of it.
+//! Prewrite: the first phase of a commit, or all of a one-phase commit.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -11,7 +11,7 @@ use crate::slot::{Fate, Slot};
 use crate::write::Writes;
 
 pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Vec<Refusal>> {
-    // The transaction is committed: whatever a late copy of the request asks for has come to pass.
+    // If the transaction is already committed, this is a late duplicate and has nothing left to do.
     let committed = slots.iter().find_map(|slot| match slot.fate() {
         Some(Fate::Committed(commit)) => Some(commit),
         _ => None,
@@ -23,7 +23,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     together(pairs().map(|(mutation, slot)| check(prewrite, mutation, slot)))?;
 
     let todo = || pairs().filter(|(_, slot)| slot.prewritten().is_none());
-    // A reader that was told that the transaction commits later than it reads has to be right.
+    // Keep the promise made to readers that this transaction commits after their read timestamps.
     let reserved = todo().filter_map(|(_, slot)| slot.reserved());
     let floor = reserved.map(|lock| lock.min_commit).max();
     let floor = floor.unwrap_or_default();
@@ -31,7 +31,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     let is_timed = prewrite.chosen != Timestamp::ZERO
         && (prewrite.max_commit == Timestamp::ZERO || chosen <= prewrite.max_commit);
     if is_timed {
-        // Only possible where the key was written blindly.
+        // This can happen only for a blind write.
         let overtaken = todo().find(|(_, slot)| chosen <= slot.newest.last());
         if let Some((_, slot)) = overtaken {
             return Err(one(conflict(slot, Reason::Lazy)));
@@ -45,8 +45,8 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         }
         return Ok(Decision::new(Answer::Committed(chosen), writes));
     }
-    // Keys that an earlier copy of the request has locked stay as they are: others may have read their
-    // locks and know when the transaction commits.
+    // Locks written by an earlier copy of the request stay unchanged, because other clients may
+    // have derived the commit timestamp from them.
     let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewritten).collect();
     let can_be_async = prewrite.is_async && earlier.iter().all(|lock| lock.is_async);
     let is_async = can_be_async && (is_timed || todo().next().is_none());
@@ -83,7 +83,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     Ok(Decision::new(Answer::Prewritten { min_commit }, writes))
 }
 
-/// Whether the transaction may lock a key, or has done so already.
+/// Checks that the transaction may prewrite a key, or has already done so.
 fn check(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Result<(), Refusal> {
     if slot.fate() == Some(Fate::RolledBack) {
         return Err(Refusal::Conflict {
@@ -113,13 +113,13 @@ fn check(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Result<(), Re
     }
 }
 
-/// Whether the transaction may lock a key that it has not reserved.
+/// Checks that the transaction may prewrite a key on which it holds no pessimistic lock.
 fn check_unreserved(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Result<(), Refusal> {
     let key = slot.key.clone();
     let is_optimistic = prewrite.for_update == Timestamp::ZERO;
     match (mutation.check, slot.foreign_lock()) {
-        // The lock was lost, and somebody may have written since. If nobody has, the transaction can go on
-        // as an optimistic one.
+        // The pessimistic lock was lost, so another transaction may have written the key. If none
+        // has, this transaction can continue optimistically.
         (Check::Locked, Some(_)) => return Err(Refusal::ReservationLost { key }),
         (Check::Locked, None) if slot.newest.last() >= slot.start => {
             return Err(Refusal::ReservationLost { key });
@@ -143,7 +143,7 @@ fn check_unreserved(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Re
     }
 }
 
-/// What the lock of a mutation is for; a long value is written beside it.
+/// Returns the intent of a mutation's lock. A long value is added to `writes` as a separate body.
 fn intent(mutation: &Mutation, slot: &Slot, writes: &mut Writes) -> Intent {
     match &mutation.action {
         Action::Put(value) | Action::Insert(value) => {
@@ -154,19 +154,21 @@ fn intent(mutation: &Mutation, slot: &Slot, writes: &mut Writes) -> Intent {
             Intent::Change(Change::Put(value))
         }
         Action::Delete => Intent::Change(Change::Delete),
-        // A check leaves a lock, too: clients name such keys among those of their transaction, even as the
-        // primary, and whoever finds one missing rolls the transaction back.
+        // An existence check also leaves a lock. Clients list such keys among the transaction's
+        // keys, even as the primary, and a resolver that finds a lock missing rolls the transaction
+        // back.
         Action::Lock | Action::CheckNotExists => Intent::LockOnly,
     }
 }
 
-/// The life of a lock; zero would mean that there is none.
+/// Returns a lock's TTL, which never shrinks. It is at least 1, because zero would mean that there
+/// is no lock.
 pub(super) fn ttl_ms(asked: u64, reserved: Option<&Lock>) -> u64 {
     let before = reserved.map_or(1, |lock| lock.ttl_ms);
     asked.max(before)
 }
 
-/// The newest commit is in the way.
+/// Returns a write conflict with the key's newest commit.
 pub(super) fn conflict(slot: &Slot, reason: Reason) -> Refusal {
     let version = slot.newest.version.as_ref();
     Refusal::Conflict {

@@ -1,4 +1,4 @@
-//! Pessimistic locks: keys that a transaction reserves before it says what it does with them.
+//! Pessimistic locks, which reserve keys for a transaction before it prewrites them.
 
 use super::prewrite::{conflict, ttl_ms};
 use super::{Decision, together};
@@ -48,10 +48,11 @@ fn check(lock: &LockKeys, assertion: Option<Assertion>, slot: &Slot) -> Result<(
     }
 }
 
-/// The lock as it is after a request, which may be the first one for the key or not.
+/// Returns the pessimistic lock for a request, merged with the transaction's earlier lock on the
+/// key, if any.
 fn renewed(lock: &LockKeys, before: Option<&Lock>) -> Lock {
-    // Requests arrive in any order. A client chooses another primary when the first lock it asked for
-    // failed, so the later request names the right one.
+    // Requests may arrive in any order. A client chooses another primary if its first lock request
+    // failed, so the request with the later `for_update` names the correct one.
     let primary = match before {
         Some(before) if before.for_update > lock.for_update => &before.primary,
         _ => &lock.primary,

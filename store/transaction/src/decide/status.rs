@@ -1,4 +1,4 @@
-//! What became of a transaction, for those that met its locks.
+//! Transaction heartbeats, and status checks for clients that encounter a transaction's locks.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -38,8 +38,8 @@ pub(super) fn check(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusa
     }
 }
 
-/// The key has a lock of the transaction, but another one decides. Only the primary may: if this lock were
-/// rolled back for its age, half of a commit could be lost.
+/// Handles a status check on a key whose lock names a different primary. Only the primary may
+/// decide the outcome: rolling this lock back on expiry could lose part of a committed transaction.
 fn not_the_primary(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<Decision, Refusal> {
     let is_stale = lock.intent == Intent::Pessimistic && !check.is_about_pessimistic;
     if is_stale && check.rolls_back_missing {
@@ -65,7 +65,7 @@ fn locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
         let status = Status::Open { lock, is_pushed };
         Decision::new(Answer::Status(status), writes)
     };
-    // It may be committed already, without anything here to show it.
+    // An asynchronous commit may already be committed without any record of that on this key.
     if lock.is_async && !check.is_forced_sync {
         return open(lock.clone(), false, Writes::default());
     }

@@ -105,7 +105,7 @@ proptest! {
     }
 }
 
-/// What is on disks today is read by every later release.
+/// Every later release must be able to read the current on-disk formats.
 #[test]
 fn the_formats_stay_as_they_are() {
     let put = |value: &'static [u8]| Change::Put(Value::Inline(Bytes::from_static(value)));

@@ -264,7 +264,7 @@ fn timestamp(text: &str) -> Result<Timestamp, Failure> {
     }
 }
 
-/// What a lock says, without what is zero.
+/// Formats a lock, omitting the fields that are zero.
 fn lock(lock: &Lock) -> String {
     let mut shown = format!("{:?} start={:?}", lock.intent, lock.start);
     for (name, timestamp) in [("for_update", lock.for_update), ("min", lock.min_commit)] {

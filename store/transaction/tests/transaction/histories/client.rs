@@ -10,7 +10,7 @@ use tinykv_transaction::{Command, Timestamp};
 use super::region::Reply;
 use super::world::{Probe, World};
 
-/// How a transaction commits.
+/// The commit protocol of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     OnePhase,
@@ -18,7 +18,7 @@ enum Mode {
     TwoPhases,
 }
 
-/// How far the locks of a transaction got.
+/// The outcome of a transaction's attempt to lock its keys.
 enum Locked {
     /// All are there. The commit timestamp of an asynchronous commit.
     All(Mode, Timestamp),
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// What the transaction does with its keys.
+    /// Returns the transaction's mutations for `keys`.
     fn mutations(&self, start: Timestamp, for_update: Timestamp, keys: &[Bytes]) -> Vec<Mutation> {
         let check = match for_update {
             Timestamp::ZERO => Check::Conflicts,
@@ -320,7 +320,7 @@ impl World {
         }
     }
 
-    /// The user is told that the transaction is committed.
+    /// Records that the commit was acknowledged to the user.
     fn acknowledge(&self, start: Timestamp, commit: Timestamp) {
         let mut state = self.state();
         let truth = &mut state.truth;

@@ -18,7 +18,7 @@ pub(super) enum Mistake {
     LockOnlyForgotten,
     /// A version is overwritten instead of moved aside.
     ReplacedVersionLost,
-    /// A commit is carried out earlier than a reader was promised.
+    /// A transaction commits earlier than was promised to a reader.
     PushIgnored,
     /// The promise to a reader is forgotten when a pessimistic lock becomes a prewritten one.
     FloorForgotten,
@@ -30,9 +30,9 @@ pub(super) enum Mistake {
     OldMayLock,
     /// A key that is not the primary ends its transaction.
     AnyKeyDecides,
-    /// A reader takes its snapshot before it looks at the commits under way.
+    /// A reader takes its snapshot before it checks the commits in flight.
     SnapshotBeforeFlights,
-    /// A commit under way counts as decided when its client stops waiting.
+    /// A commit in flight counts as decided when its client stops waiting.
     LandsWithItsClient,
     /// A new leader chooses timestamps without knowing what the old one served.
     NotSynced,
@@ -44,7 +44,7 @@ pub(super) enum Mistake {
     AsyncPassedOver,
     /// The safe point is raised before the locks below it are resolved.
     SafePointTooEarly,
-    /// What a client says about a transaction is believed: that it was rolled back.
+    /// A client's claim that a transaction was rolled back is trusted without a check.
     WishBelieved,
 }
 

@@ -1,14 +1,14 @@
 //! Random histories of transactions over two regions.
 //!
-//! Clients run transactions in every mode that there is. They lose answers, send everything again, come
-//! late and die between any two messages; readers resolve what they leave. Regions change leaders, which
-//! cuts their logs; keys move between them, as in splits and merges; what nobody needs is collected, from
-//! some disks earlier than from others. What the leaders keep in memory, the highest timestamp served and
-//! the commits under way, is part of the history, as the protocol needs it.
+//! Clients run transactions in every mode. They lose responses, resend requests, arrive late and
+//! crash between any two messages; readers resolve the locks they leave. Regions change leaders,
+//! which truncates their logs. Keys move between regions, as in splits and merges. Garbage is
+//! collected at different times on different disks. The history also models the leaders' in-memory
+//! state that the protocol needs: the highest timestamp served and the commits in flight.
 //!
-//! Afterwards the timestamps say whether everybody was told the truth: each read shows the newest commit
-//! at or before its timestamp, no update is lost, each transaction has one fate on all its keys, and what
-//! was acknowledged has come to pass.
+//! Afterwards the history is verified by its timestamps. Each read must return the newest commit at
+//! or before its timestamp, no update may be lost, each transaction must have one outcome on all
+//! its keys, and every acknowledged commit must have taken effect.
 
 mod client;
 mod mistakes;
@@ -25,7 +25,7 @@ use world::{Probe, World};
 
 /// Histories that are run unless `TINYKV_SEEDS` says otherwise.
 const SEEDS: u64 = 300;
-/// Within so many histories every mistake is found.
+/// Maximum number of histories needed to detect each injected mistake.
 const HUNT: u64 = 2000;
 
 /// Every history is clean, and the situations that matter all occur.

@@ -18,8 +18,8 @@ pub(super) struct TooOld;
 type Look = Result<(Read, Vec<Probe>), Box<Lock>>;
 
 impl World {
-    /// Tells a region's leader that `version` is read, and waits for the commits under way that a reader
-    /// would have to see. `None`: the region no longer has the keys, or another leader.
+    /// Registers a read at `version` with the region's leader, and waits for the commits in flight
+    /// that must be visible to it. Returns `None` if the keys have moved or the leader has changed.
     pub(super) async fn served(&self, keys: &[Bytes], version: Timestamp) -> Option<usize> {
         let region = self.state().place[&keys[0]];
         let leader = self.state().regions[region].leader;
@@ -86,7 +86,7 @@ impl World {
         self.pauses(3).await;
     }
 
-    /// Reads the newest value of a key: it must not be older than what anybody was told before.
+    /// Reads a key's newest value, which must not be older than any commit reported earlier.
     pub(super) async fn read_newest(&self, key: &Bytes) {
         let told = self
             .state()
@@ -169,7 +169,7 @@ impl World {
     }
 }
 
-/// What a key shows in a snapshot of the region, which is taken now.
+/// Reads a key from a current snapshot of the region.
 fn look(region: &Region, key: &Bytes, reader: &Reader) -> Look {
     let mut probes = Vec::new();
     let lock = region.lock(key);

@@ -13,12 +13,12 @@ use super::mistakes::Mistake;
 use super::region::{Entry, Flight, Proposal, Reply};
 use super::world::{KEYS, Probe, World};
 
-/// What an asker learns about the transaction whose lock it met.
+/// The status of a transaction whose lock the caller has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// It is over: committed, or rolled back.
     Over(Option<Timestamp>),
-    /// It will commit later than the asker reads.
+    /// The transaction will commit after the caller's read timestamp.
     Later,
     /// It is alive.
     Alive,
@@ -33,14 +33,14 @@ impl World {
         let mut version = None;
         match &mut command {
             Command::LockKeys(request) if !self.is(Mistake::LockingReadUnnoticed) => {
-                // Its answer tells the state of the keys, as that of a read does.
+                // The response reveals the state of the keys, so it counts as a read.
                 let keys: Vec<Bytes> = request.keys.iter().map(|(key, _)| key.clone()).collect();
                 if self.served(&keys, request.for_update).await != Some(region) {
                     return None;
                 }
             }
             Command::CheckStatus(check) => {
-                // The transaction will be told to commit later than the caller reads.
+                // The transaction's commit will be pushed beyond the caller's read timestamp.
                 let drawn = [check.caller, check.now]
                     .into_iter()
                     .filter(|it| it.is_point());
@@ -238,7 +238,7 @@ impl World {
         }
     }
 
-    /// Finds out about a lock and carries out what its primary says.
+    /// Checks a lock's status at its primary key and resolves the lock accordingly.
     pub(super) async fn resolve(
         &self,
         key: &Bytes,
@@ -326,7 +326,8 @@ impl World {
         self.hit(Probe::Collected);
     }
 
-    /// The lock of a transaction that began before; commits under way are waited for.
+    /// Returns the lock of a transaction that started before `version`, after waiting for commits
+    /// in flight.
     async fn lock_below(&self, key: &Bytes, version: Timestamp) -> Option<Lock> {
         loop {
             let region = self.served(std::slice::from_ref(key), version).await;

@@ -13,12 +13,12 @@ use tinykv_transaction::{Command, Decision, Slot, Timestamp, Write, decide};
 
 use super::mistakes::Mistake;
 
-/// What a client hears.
+/// The response that a client receives.
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
     /// The key or the version of the region is another one: nothing was done.
     WrongRegion,
-    /// It was carried out.
+    /// The command was executed.
     Done(Answer),
     /// It was refused.
     Refused(Vec<Refusal>),
@@ -54,7 +54,7 @@ pub(super) struct Proposal {
 pub(super) struct Region {
     pub(super) data: BTreeMap<Bytes, Bytes>,
     pub(super) safe_point: Timestamp,
-    /// Which leader this is.
+    /// A number that identifies the current leader.
     pub(super) leader: u64,
     /// The highest timestamp that was served.
     pub(super) max_ts: Timestamp,
@@ -94,7 +94,7 @@ impl Region {
         Ok((command, decision))
     }
 
-    /// Drops some of what nobody needs, as compactions do on each replica at its own time.
+    /// Drops some of the garbage, as compactions do at different times on each replica.
     pub(super) fn compact(&mut self, mut is_visited: impl FnMut() -> bool) {
         let safe_point = self.safe_point;
         let mut bodies = Vec::new();
@@ -174,7 +174,7 @@ impl Region {
         flight
     }
 
-    /// Whether a commit under way could be seen at `version`.
+    /// Returns whether a commit in flight could be visible at `version`.
     pub(super) fn is_awaited(&mut self, keys: &[Bytes], version: Timestamp) -> bool {
         self.flights.retain(|flight| !flight.has_landed.get());
         self.flights.iter().any(|flight| {

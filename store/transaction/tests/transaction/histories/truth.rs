@@ -1,4 +1,4 @@
-//! What clients were told, and what became true.
+//! Compares the results that clients received with what actually happened.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tinykv_transaction::{Timestamp, Write};
 /// A value as it was read: `None` if there was none.
 pub(super) type Read = Option<Bytes>;
 
-/// What clients were told and what became true.
+/// The results that clients received, and the transactions' actual outcomes.
 #[derive(Default)]
 pub(super) struct Truth {
     /// By key, the commits of values, by time.
@@ -21,22 +21,22 @@ pub(super) struct Truth {
     pub(super) fates: BTreeMap<Timestamp, BTreeMap<Bytes, Timestamp>>,
     /// Up to where a transaction has seen its keys.
     pub(super) seen: BTreeMap<Timestamp, Timestamp>,
-    /// What transactions wrote; for what is only locked there is nothing.
+    /// The values that transactions wrote. Keys that were only locked have no entry.
     pub(super) written: BTreeMap<(Timestamp, Bytes), Read>,
     /// Reads: key, timestamp and what was there.
     pub(super) reads: Vec<(Bytes, Timestamp, Read)>,
-    /// Commits that clients were told of, by transaction.
+    /// The commits acknowledged to clients, by transaction.
     pub(super) acknowledged: BTreeMap<Timestamp, Timestamp>,
     /// The latest of them.
     pub(super) acknowledged_max: Timestamp,
-    /// By key, the newest commit that anybody was told of.
+    /// The newest commit reported to any client, by key.
     pub(super) told: BTreeMap<Bytes, Timestamp>,
-    /// Transactions that clients were told had failed.
+    /// The transactions reported to their clients as failed.
     pub(super) failed: Vec<Timestamp>,
 }
 
 impl Truth {
-    /// Somebody learns of a commit.
+    /// Records that a client has learned of a commit.
     pub(super) fn tell(&mut self, key: &Bytes, commit: Timestamp) {
         let told = self.told.entry(key.clone()).or_default();
         *told = commit.max(*told);

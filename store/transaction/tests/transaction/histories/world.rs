@@ -72,7 +72,7 @@ pub(super) struct State {
     random: u64,
     clock: Timestamp,
     pub(super) regions: [Region; 2],
-    /// Which region has a key.
+    /// The region that holds each key.
     pub(super) place: BTreeMap<Bytes, usize>,
     /// Counts the moves of keys: the version of both regions.
     pub(super) version: u64,
@@ -163,7 +163,7 @@ impl World {
         sample
     }
 
-    /// Lets others go on.
+    /// Yields to the other clients.
     pub(super) async fn pause(&self) {
         let has_paused = Cell::new(false);
         std::future::poll_fn(|_| match has_paused.replace(true) {
@@ -200,7 +200,8 @@ impl World {
         }
     }
 
-    /// One thing happens: an entry is applied, a reply arrives, a compaction runs or a client goes on.
+    /// Executes one step: applies an entry, delivers a reply, runs a compaction or resumes a
+    /// client.
     fn step(self: &Rc<World>, clients: &mut Vec<Client>) {
         let mut state = self.state();
         match state.below(100) {
@@ -291,7 +292,8 @@ impl State {
         }
     }
 
-    /// A new leader has applied a part of the log; the rest is void, and nobody hears what became of it.
+    /// Switches to a new leader that has applied part of the log. The rest is discarded, and its
+    /// clients get no response.
     fn change_leader(&mut self, region: usize, mistake: Option<Mistake>) {
         let kept = self.below(self.regions[region].log.len() as u64 + 1);
         for _ in 0..kept {
@@ -328,7 +330,8 @@ impl State {
         self.hit.insert(Probe::KeyMoved);
     }
 
-    /// Every body is named by a record, so that it will go when nobody needs it.
+    /// Checks that a record references every body, so that the body is collected once it is not
+    /// needed.
     fn check_bodies(&self) -> Result<(), String> {
         for region in &self.regions {
             let bodies = region
