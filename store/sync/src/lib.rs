@@ -1,15 +1,20 @@
-//! Locks, atomics and threads of the tree and the engine, by one name each, so that the same source
-//! can be compiled a second time with others in their place.
+//! Re-exports the locks, atomics and threads that the LSM tree and the engine use, so that the same
+//! source can be compiled against other implementations.
 //!
-//! The product has these. The packages under `store/interleavings` compile the sources of
-//! `tinykv-lsm` and `tinykv-engine` once more against `tinykv-sync-shuttle`, whose items have the
-//! same names and a schedule that a test decides; which of the two a package gets stands in its
-//! `Cargo.toml` and nowhere else, so no feature of a build can change what the product runs on
-//! (`.ci/check_workspace.py` sees to it).
+//! Production builds use this crate. The packages under `store/interleavings` compile the sources
+//! of `tinykv-lsm` and `tinykv-engine` again against `tinykv-sync-shuttle`, whose items have the
+//! same names but run under a test-controlled scheduler. Only a package's `Cargo.toml` selects the
+//! implementation, so no build feature can change what production code runs on
+//! (`.ci/check_workspace.py` enforces this).
 //!
-//! Not here: `Arc`, `Weak` and `OnceLock` of the standard library, which decide nothing that an
-//! order could upset (every `OnceLock` of ours is set from a value that is ready), counters for
-//! statistics, and what third parties lock inside (skip list, cache).
+//! The following do not go through this crate:
+//!
+//! - The standard library's `Arc`, `Weak` and `OnceLock`, whose use here does not depend on thread
+//!   order (every `OnceLock` is set from a value that is already computed).
+//! - Statistics counters.
+//! - The atomics of the memtable's skip list, which is TinyKV's own. Its writer lock does come from
+//!   this crate.
+//! - The internal locks of the third-party cache, `quick_cache`.
 
 pub use arc_swap::ArcSwap;
 pub use parking_lot::{Condvar, Mutex, MutexGuard};
