@@ -1,6 +1,8 @@
-//! A certificate authority in a directory: `ca.crt` and `ca.key`, and `NAME.crt` and `NAME.key` of each holder.
+//! A certificate authority stored in a directory: `ca.crt` and `ca.key`, plus `NAME.crt` and
+//! `NAME.key` for each user or process.
 //!
-//! The first certificate in `ca.crt` is the one that issues. Others follow it while it is rotated.
+//! The first certificate in `ca.crt` belongs to the issuing authority. During a rotation, the
+//! previous authorities follow it.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -16,16 +18,16 @@ use tinykv_tls::{PROCESS_UNIT, Tls};
 use crate::command::Failure;
 use crate::private::{self, Readers};
 
-/// The name of the authority's own files.
+/// The base name of the authority's own files.
 pub(crate) const CA: &str = "ca";
 /// The names of the certificates that `cert init --host` issues.
 pub(crate) const PROCESS: &str = "process";
 pub(crate) const ADMIN: &str = "admin";
 
-/// Days of a certificate's validity by default, and of an authority's.
+/// Validity periods in days: the default for an issued certificate, and that of an authority.
 pub(crate) const DAYS: u16 = 730;
 const AUTHORITY_DAYS: u16 = 3650;
-/// Validity begins so much earlier, for machines whose clocks are behind.
+/// Certificates are backdated by this amount, to allow for machines whose clocks are behind.
 const CLOCK_SLACK: Duration = Duration::from_hours(1);
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
@@ -46,7 +48,7 @@ impl Authority<'_> {
         self.certificate(name).exists() || self.key(name).exists()
     }
 
-    /// Loads a holder's files, which checks that they fit together.
+    /// Loads the certificate and key of `name`, which also checks that the files match.
     pub(crate) fn tls(self, name: &str) -> Result<Tls, Failure> {
         Ok(Tls::with_certificate(
             self.certificate(CA),
@@ -55,7 +57,7 @@ impl Authority<'_> {
         )?)
     }
 
-    /// Makes a new authority. The certificates in `former` stay trusted beside it.
+    /// Creates a new authority. The certificates in `former` remain trusted.
     pub(crate) fn create(self, former: &str) -> Result<(), Failure> {
         let name = format!(
             "TinyKV authority {:08x}",
@@ -68,7 +70,7 @@ impl Authority<'_> {
         self.save(CA, &(params.self_signed(&key)?.pem() + former), &key)
     }
 
-    /// Issues a user's certificate or, with hosts, that of a process.
+    /// Issues a user certificate, or a process certificate if `hosts` is not empty.
     pub(crate) fn issue(self, name: &str, hosts: &[String], days: u16) -> Result<(), Failure> {
         let mut params = params(name, hosts, days)?;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -92,7 +94,8 @@ impl Authority<'_> {
         self.tls(name).map(drop)
     }
 
-    /// Returns the hosts for the certificate that replaces `name`: those given, or else the present ones.
+    /// Returns the hosts for the certificate that replaces `name`: `given`, or the current
+    /// certificate's hosts if `given` is empty.
     pub(crate) fn renewed_hosts(
         self,
         name: &str,
@@ -113,12 +116,12 @@ impl Authority<'_> {
         }
     }
 
-    /// Stops trusting all authorities but the one that issues.
+    /// Removes all authorities except the issuing one from `ca.crt`.
     pub(crate) fn retire(self) -> Result<(), Failure> {
         private::write(&self.certificate(CA), &self.issuing()?, Readers::All)
     }
 
-    /// All trusted certificates, in PEM format.
+    /// Returns all trusted certificates in PEM format.
     pub(crate) fn trusted(self) -> Result<String, Failure> {
         let path = self.certificate(CA);
         std::fs::read_to_string(&path).map_err(|error| {
@@ -143,12 +146,13 @@ impl Authority<'_> {
     }
 }
 
-/// P-256: every client knows it, and its handshakes cost a fraction of those of P-384.
+/// Generates a P-256 key. Every client supports this curve, and its handshakes are much cheaper
+/// than those of P-384.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
-/// Reads the name of a certificate.
+/// Parses a certificate name.
 pub(crate) fn name(text: &str) -> Result<String, String> {
     match Policy::is_name(text) && !text.eq_ignore_ascii_case(CA) {
         true => Ok(text.to_owned()),
@@ -158,7 +162,7 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Reads a host of a certificate.
+/// Parses a host name or IP address for a certificate.
 pub(crate) fn host(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
         !label.is_empty()

@@ -1,13 +1,14 @@
-//! `tinykv-ctl`: the operator's hand. Noun, then verb; keys readable; tables on a terminal, JSON
-//! in a pipe; exit code 0 done, 1 refused, not found or wrong usage, 2 unreachable.
+//! `tinykv-ctl`, the command-line tool for operators. Commands take the form noun, then verb. Keys
+//! are printed in readable form, and output is a table on a terminal or JSON in a pipe. The exit
+//! code is 0 on success, 1 for a refusal, a missing item or wrong usage, and 2 if the cluster is
+//! unreachable.
 //!
-//! The commands are thin: data goes through `tinykv-client` with its one retry loop, everything
-//! about the cluster comes from placement's status service in one answer (`status`), and orders
-//! (`region split`, `region move` and the like) are given to placement's leader, once, and seen
-//! through with `--wait`. The
-//! `playground` starts the roles as child processes of this very binary, under hidden
-//! subcommands that are handled before the command line is parsed, so that each role has its own
-//! flags and help.
+//! The commands are thin wrappers. Data goes through `tinykv-client` and its single retry loop.
+//! Cluster state comes from the placement driver's status service in one response (`status`).
+//! Region changes, such as `region split` and `region move`, are submitted once to the placement
+//! leader, and `--wait` follows them to completion. `playground` starts each role as a child
+//! process of this binary, using hidden subcommands. These are dispatched before the command line
+//! is parsed, so that each role has its own flags and help.
 
 mod authority;
 mod bench;
@@ -51,7 +52,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let cli = match command::Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no failure; if printing fails, there is nothing left to do.
+            // `--help` and `--version` exit with 0. A failure to print cannot be reported.
             match command::hint(&error) {
                 Some(hint) => output::note(&hint),
                 None => drop(error.print()),

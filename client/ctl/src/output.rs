@@ -1,21 +1,21 @@
-//! Tables for people, JSON for programs.
+//! Command output, as human-readable tables or machine-readable JSON.
 
 use std::io::{IsTerminal, Write};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-/// What `-o` can say.
+/// The values of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
     /// Aligned columns.
     Table,
-    /// snake_case; lists are arrays of objects with `id` first.
+    /// JSON with snake_case names; lists are arrays of objects with `id` first.
     Json,
 }
 
 impl Output {
-    /// As asked; else a table on a terminal and JSON in a pipe.
+    /// Returns the requested format. The default is a table on a terminal and JSON in a pipe.
     pub(crate) fn or_by_terminal(asked: Option<Output>) -> Output {
         asked.unwrap_or(match std::io::stdout().is_terminal() {
             true => Output::Table,
@@ -55,7 +55,7 @@ pub(crate) fn json<T: Serialize>(value: &T) {
     }
 }
 
-/// A JSON array on standard output whose items come one by one; each takes a line.
+/// A JSON array that is streamed to standard output, one item per line.
 #[derive(Debug, Default)]
 pub(crate) struct JsonArray {
     has_items: bool,
@@ -71,18 +71,19 @@ impl JsonArray {
         write(&text);
     }
 
-    /// All items were pushed.
+    /// Closes the array.
     pub(crate) fn end(self) {
         line(if self.has_items { "\n]" } else { "[]" });
     }
 }
 
-/// Writes a remark to standard error. Nothing depends on whether it can be written.
+/// Writes a line to standard error, ignoring write errors.
 pub(crate) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-/// Prints a line of a command that goes on when standard output is closed.
+/// Prints a line, ignoring write errors. For commands that must continue if standard output is
+/// closed.
 pub(crate) fn report(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -92,7 +93,8 @@ pub(crate) fn line(text: &str) {
     bytes(text.as_bytes());
 }
 
-/// Prints bytes and a line feed. A reader that went away (`| head`) ends the process quietly.
+/// Prints bytes and a line feed. Exits the process quietly if the reader has closed the pipe, as
+/// `head` does.
 pub(crate) fn bytes(bytes: &[u8]) {
     write(bytes);
     write(b"\n");
@@ -104,18 +106,18 @@ fn write(bytes: &[u8]) {
     }
 }
 
-/// "3h 20m": the two largest units.
+/// Formats a duration with its two largest units, as in "3h 20m".
 pub(crate) fn duration(ms: u64) -> String {
     let text = humantime::format_duration(std::time::Duration::from_secs(ms / 1000)).to_string();
     text.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
-/// "1 key", "2 keys".
+/// Formats a count with its noun, as in "1 key" or "2 keys".
 pub(crate) fn count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// "12.3 MiB".
+/// Formats a size in binary units, as in "12.3 MiB".
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;

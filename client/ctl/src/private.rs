@@ -1,4 +1,4 @@
-//! Secrets on this machine: random bytes, and files that only their owner reads.
+//! Local handling of secrets: random bytes, and files that only their owner can read.
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::command::Failure;
 
-/// Who may read a file.
+/// The read permissions of a file, as a Unix mode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Readers {
     Owner = 0o600,
@@ -25,7 +25,7 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Replaces a file as a whole and durably. A missing directory is made for the owner alone.
+/// Replaces a file atomically and durably. A missing directory is created with owner-only access.
 pub(crate) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), Failure> {
     let replace = || -> io::Result<()> {
         let path = std::path::absolute(path)?;
@@ -42,18 +42,18 @@ pub(crate) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), Fai
     replace().map_err(|error| Failure::Refused(format!("cannot write {}: {error}", path.display())))
 }
 
-/// The text of a file that other users cannot read.
+/// Reads a text file that must not be readable by other users.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     String::from_utf8(tinykv_tls::read_private(path)?)
-        .map_err(|_| Failure::Refused(format!("{} is not UTF-8: save it so", path.display())))
+        .map_err(|_| Failure::Refused(format!("{} is not UTF-8: convert it", path.display())))
 }
 
-/// A secret without the line end that an editor or `echo` adds.
+/// Strips the trailing line ending that an editor or `echo` adds to a secret.
 pub(crate) fn without_line_end(text: &str) -> String {
     text.trim_end_matches(['\r', '\n']).to_owned()
 }
 
-/// Makes standard output readable by its owner alone, if it is redirected to a file.
+/// Restricts standard output to owner-only access if it is redirected to a file.
 pub(crate) fn protect_stdout() -> io::Result<()> {
     let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     match file.metadata()?.is_file() {

@@ -1,4 +1,4 @@
-//! The processes of a cluster, for calls that go to each of them.
+//! Connections to all processes of a cluster, for requests sent to each of them.
 
 use std::time::Duration;
 
@@ -15,15 +15,16 @@ use crate::status::Overview;
 /// A placement member or a store.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
-    /// For people.
+    /// The display name.
     pub(crate) name: String,
-    /// `None` for a member.
+    /// The store id, or `None` for a placement member.
     pub(crate) store: Option<u64>,
     pub(crate) leads_placement: bool,
     pub(crate) channel: Channel,
 }
 
-/// Members first, without stores that have left. Each call may take `timeout`.
+/// Returns the placement members, then all stores except tombstones. Each call to them times out
+/// after `timeout`.
 pub(crate) fn all(
     overview: &Overview,
     credentials: &Credentials,
@@ -62,7 +63,7 @@ pub(crate) fn all(
 }
 
 impl Process {
-    /// Its vitals, after its log level is set if one is named.
+    /// Returns the process's vitals, first setting its log level unless `log_level` is empty.
     pub(crate) async fn examine(&self, log_level: &str) -> Result<Vitals, Failure> {
         let request = ExamineRequest {
             log_level: log_level.to_owned(),

@@ -1,4 +1,5 @@
-//! How `tinykv-ctl` reaches a cluster and shows who it is: by flags, the environment and a saved profile.
+//! Resolves the cluster's addresses and the user's credentials from flags, the environment and a
+//! saved profile.
 //!
 //! A profile is a JSON file in `~/.config/tinykv/profiles`. No flag takes a secret, because the arguments of a
 //! process are visible to all users.
@@ -20,18 +21,19 @@ use crate::status::address_in;
 pub(crate) const DEFAULT: &str = "default";
 const PLACEMENT_DEFAULT: &str = "127.0.0.1:2379";
 
-/// Flags about TLS and identity.
+/// The TLS and authentication flags.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ProfileArgs {
-    /// Saved addresses and identity [default: the profile with an address of -u, or else `default`]
+    /// Saved profile with addresses and credentials [default: the profile that has one of the -u
+    /// addresses; without -u, `default`]
     #[arg(long, value_name = "NAME", env = "TINYKV_PROFILE", value_parser = name, global = true)]
     #[arg(help_heading = "Security")]
     profile: Option<String>,
-    /// Certificate of the cluster's authority; turns TLS on
+    /// CA certificate of the cluster; enables TLS
     #[arg(long, value_name = "FILE", env = "TINYKV_TLS_CA", global = true)]
     #[arg(help_heading = "Security")]
     tls_ca: Option<PathBuf>,
-    /// Your certificate
+    /// Your client certificate
     #[arg(long, value_name = "FILE", env = "TINYKV_TLS_CERT", global = true)]
     #[arg(help_heading = "Security")]
     tls_cert: Option<PathBuf>,
@@ -39,7 +41,7 @@ pub(crate) struct ProfileArgs {
     #[arg(long, value_name = "FILE", env = "TINYKV_TLS_KEY", global = true)]
     #[arg(help_heading = "Security")]
     tls_key: Option<PathBuf>,
-    /// Log in as this user, with the password in --password-file, in TINYKV_PASSWORD, or typed
+    /// Log in as this user; the password is read from --password-file, TINYKV_PASSWORD or a prompt
     #[arg(long, value_name = "NAME", env = "TINYKV_USER", global = true)]
     #[arg(help_heading = "Security")]
     user: Option<String>,
@@ -53,7 +55,7 @@ pub(crate) struct ProfileArgs {
     token_file: Option<PathBuf>,
 }
 
-/// The addresses of one cluster, and an identity in it.
+/// The addresses of one cluster and the credentials for it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Profile {
@@ -64,13 +66,14 @@ pub(crate) struct Profile {
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
-    /// The flags that select this identity in a command line, each after a space.
+    /// The command-line flags that select this identity, each preceded by a space.
     #[serde(skip)]
     pub(crate) flags: String,
 }
 
 impl ProfileArgs {
-    /// The profile that applies, with flags and environment over it. An identity replaces the profile's whole.
+    /// Returns the applicable profile, overridden by flags and the environment. An explicit
+    /// identity replaces the profile's identity entirely.
     pub(crate) fn resolve(&self, placement: &[String]) -> Result<Profile, Failure> {
         let (name, saved) = self.saved(placement)?.unzip();
         let saved = saved.unwrap_or_default();
@@ -118,7 +121,7 @@ impl ProfileArgs {
         Ok(profile)
     }
 
-    /// Returns the flags that select the same identity, each after a space.
+    /// Returns the flags that select the same identity, each preceded by a space.
     fn flags(&self, profile: Option<String>) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
         let all = [
@@ -160,7 +163,7 @@ impl ProfileArgs {
     }
 }
 
-/// Returns whether a command without `-u` may go to another cluster than the one on this machine.
+/// Returns whether a command without `-u` might connect to a cluster other than the local one.
 pub(crate) fn has_default() -> bool {
     ["TINYKV_PLACEMENT", "TINYKV_PROFILE"]
         .iter()
@@ -169,7 +172,7 @@ pub(crate) fn has_default() -> bool {
 }
 
 impl Profile {
-    /// All saved profiles by name.
+    /// Loads all saved profiles, keyed by name.
     pub(crate) fn all() -> Result<BTreeMap<String, Profile>, Failure> {
         let entries = directory().ok().and_then(|dir| dir.read_dir().ok());
         let named = entries.into_iter().flatten().flatten().filter_map(|entry| {
@@ -184,13 +187,13 @@ impl Profile {
         });
         let read = |(name, path): (String, PathBuf)| {
             let profile = serde_json::from_str(&private::read(&path)?);
-            let damaged = |_| refused(&format!("{} is no profile: remove it", path.display()));
+            let damaged = |_| refused(&format!("{} is not a profile: remove it", path.display()));
             Ok((name, profile.map_err(damaged)?))
         };
         named.map(read).collect()
     }
 
-    /// Saves it, and returns where.
+    /// Saves the profile and returns the path of its file.
     pub(crate) fn save(&self, name: &str) -> Result<PathBuf, Failure> {
         let path = directory()?.join(format!("{name}.json"));
         let text =
@@ -206,7 +209,7 @@ impl Profile {
         })
     }
 
-    /// Its identity for people, without the secret.
+    /// Describes the profile's identity for display, without the secret.
     pub(crate) fn identity(&self) -> String {
         match (&self.user, &self.token, &self.tls_cert) {
             (Some(user), ..) => format!("password of {user}"),
@@ -221,7 +224,7 @@ impl Profile {
             (None, None, None) if self.user.is_none() && self.token.is_none() => {
                 return Ok(Credentials::default());
             }
-            (None, ..) => return Err(refused("an identity is shown only over TLS: give --tls-ca")),
+            (None, ..) => return Err(refused("credentials are sent only over TLS: give --tls-ca")),
             (Some(authority), None, None) => Tls::new(authority)?,
             (Some(authority), Some(certificate), Some(key)) => {
                 Tls::with_certificate(authority, certificate, key)?
@@ -238,7 +241,7 @@ impl Profile {
     }
 }
 
-/// Reads the name of a profile.
+/// Parses a profile name.
 pub(crate) fn name(text: &str) -> Result<String, String> {
     match Policy::is_name(text) {
         true => Ok(text.to_owned()),

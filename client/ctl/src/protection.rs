@@ -1,4 +1,4 @@
-//! Asks every process of a cluster how it is protected.
+//! Queries every process of a cluster for its security configuration.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use crate::processes;
 use crate::status::Overview;
 
-/// How long a process may take to answer.
+/// Timeout for a process's response.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Each process by its name for people, with its answer if it gave one.
+/// Returns each process's display name, with its response if it sent one.
 pub(crate) async fn survey(
     overview: &Overview,
     credentials: &Credentials,
@@ -41,7 +41,7 @@ pub(crate) async fn survey(
     .await
 }
 
-/// The warnings of all processes, and those about the caller's own certificates.
+/// Returns the security warnings of all processes, and those about the caller's own certificates.
 pub(crate) async fn warnings(overview: &Overview, credentials: &Credentials) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, answer) in survey(overview, credentials).await {

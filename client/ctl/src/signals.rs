@@ -4,7 +4,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::command::Failure;
 
-/// Ctrl-C, SIGTERM and a closed terminal mean the same.
+/// A listener for Ctrl-C, SIGTERM and SIGHUP (a closed terminal), which are all treated alike.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -1,4 +1,4 @@
-//! The cluster at one glance: placement's overview as values that can be printed.
+//! Fetches the placement driver's cluster overview and converts it to printable values.
 
 mod backups;
 
@@ -18,27 +18,29 @@ use crate::command::Failure;
 use crate::text;
 pub(crate) use backups::Backups;
 
-/// How long a member may take to answer whether it is up.
+/// Timeout for a member's liveness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What `status` prints.
+/// The output of `status`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Overview {
     /// Whether every store is up and every region has a leader and all its replicas.
     pub(crate) healthy: bool,
-    /// What is wrong, a sentence each.
+    /// The current problems, one sentence each.
     pub(crate) problems: Vec<String>,
-    /// For each problem, the command that helps.
+    /// A suggested command for each problem.
     pub(crate) commands: Vec<String>,
-    /// What an operator should know though nothing is wrong, a sentence each.
+    /// Notices for the operator that do not affect health, one sentence each.
     pub(crate) notes: Vec<String>,
     pub(crate) cluster_id: u64,
-    /// What processes of the cluster may write and send, and what all of them could; 0: not told.
+    /// The active cluster version, which limits the formats that processes write and send. The next
+    /// field is the highest version that all processes support. 0 if not reported.
     pub(crate) cluster_version: u32,
     pub(crate) cluster_version_possible: u32,
-    /// How far the clock of placement's machine is ahead of the cluster's time (below 0: behind).
+    /// Offset of the placement machine's clock from cluster time; negative if the clock is behind.
     pub(crate) clock_ahead_ms: i64,
-    /// Replicas a region is to have once there are enough stores, and now.
+    /// The configured number of replicas per region. The next field is the current target, which is
+    /// limited by the number of stores.
     pub(crate) replica_count: u32,
     pub(crate) replicas_wanted: u32,
     pub(crate) members: Vec<Member>,
@@ -59,50 +61,51 @@ pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) address: String,
     pub(crate) leader: bool,
-    /// `up` or `down`; none if it was not asked.
+    /// `up` or `down`, or `None` if the member was not probed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<&'static str>,
 }
 
-/// A store.
+/// The status of a store.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Store {
     pub(crate) id: u64,
     pub(crate) address: String,
     pub(crate) state: String,
-    /// Milliseconds since its last heartbeat; none while it never sent one.
+    /// Milliseconds since the last heartbeat, or `None` if the store has never sent one.
     pub(crate) silent_ms: Option<u64>,
     pub(crate) regions: u32,
     pub(crate) leaders: u32,
-    /// Whether it is to lead nothing.
+    /// Whether leaders are evicted from the store.
     pub(crate) is_evicted: bool,
-    /// 1 fine, 100 stuck, 0 not told.
+    /// Slowness from 1 (healthy) to 100 (stuck), or 0 if not reported.
     pub(crate) slow_score: u64,
-    /// Peers that may be added to it at once.
+    /// Maximum number of concurrent peer additions.
     pub(crate) additions_max: u32,
     pub(crate) used_bytes: u64,
     pub(crate) available_bytes: u64,
     pub(crate) capacity_bytes: u64,
-    /// When its disk is full at the recent rate, if within 30 days.
+    /// Projected time until the disk is full at the recent rate, if within 30 days.
     pub(crate) full_in_ms: Option<u64>,
     pub(crate) version: String,
     pub(crate) labels: Vec<String>,
     /// Whether its disk has no room for writes.
     pub(crate) is_out_of_space: bool,
-    /// Why its flushes or compactions fail.
+    /// The error from failing flushes or compactions; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) maintenance_failure: String,
-    /// For how long its disk has been stalled.
+    /// Duration of the current disk stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stalled_ms: Option<u64>,
-    /// Stores that cannot reach it, and what one of them met.
+    /// The stores that cannot reach this store. The next field is the error that one of them
+    /// reported.
     pub(crate) unreachable_from: Vec<u64>,
     pub(crate) unreachable_reason: String,
-    /// The newest cluster version that its process knows; 0: not told.
+    /// The highest cluster version that the store supports, or 0 if not reported.
     pub(crate) cluster_version_max: u32,
 }
 
-/// A region. Keys are routing keys, printed readable.
+/// The status of a region. Its bounds are routing keys, printed in escaped form.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Region {
     pub(crate) id: u64,
@@ -112,7 +115,7 @@ pub(crate) struct Region {
     #[serde(skip)]
     pub(crate) end: Bytes,
     pub(crate) start_key: String,
-    /// Empty: the end of the key space.
+    /// Empty if the region extends to the end of the key space.
     pub(crate) end_key: String,
     pub(crate) epoch: Epoch,
     pub(crate) leader: Option<Peer>,
@@ -122,14 +125,14 @@ pub(crate) struct Region {
     pub(crate) approximate_size: u64,
     pub(crate) approximate_keys: u64,
     pub(crate) complete: bool,
-    /// Flows of late.
+    /// Recent read and write rates.
     pub(crate) read_bytes_per_s: u64,
     pub(crate) read_keys_per_s: u64,
     pub(crate) written_bytes_per_s: u64,
     pub(crate) written_keys_per_s: u64,
 }
 
-/// How often a region changed.
+/// A region's epoch: the counters of its range and membership changes.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Epoch {
     pub(crate) version: u64,
@@ -144,7 +147,7 @@ pub(crate) struct Peer {
     pub(crate) role: &'static str,
 }
 
-/// Something being done to a region, or that was.
+/// A running or finished change to a region.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Operator {
     pub(crate) id: u64,
@@ -156,14 +159,14 @@ pub(crate) struct Operator {
     pub(crate) reason: String,
     /// All steps, in order.
     pub(crate) steps: Vec<String>,
-    /// The one at work.
+    /// The current step.
     pub(crate) step: String,
-    /// Its number, from 0.
+    /// The 0-based index of the current step.
     pub(crate) step_index: u32,
     pub(crate) age_ms: u64,
-    /// How long it may go on.
+    /// Maximum running time of the operator.
     pub(crate) timeout_ms: u64,
-    /// Of one that did not succeed: why.
+    /// The reason for failure, if the operator did not succeed.
     pub(crate) outcome: String,
 }
 
@@ -187,17 +190,17 @@ impl Operator {
     }
 }
 
-/// The cluster without its regions.
+/// Fetches the cluster overview, without the list of regions.
 pub(crate) async fn overview(link: &Link) -> Result<Overview, Failure> {
     ask(link, false).await
 }
 
-/// As [`overview`], with the regions in key order.
+/// Like [`overview`], but includes the regions in key order.
 pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failure> {
     ask(link, true).await
 }
 
-/// As [`overview`]; each member of the placement driver is asked whether it is there.
+/// Like [`overview`], but also probes whether each placement member is up.
 pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failure> {
     let mut overview = ask(link, false).await?;
     let probes = overview
@@ -209,14 +212,14 @@ pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failur
     Ok(overview)
 }
 
-/// Whether a member is up: nothing, or why not.
+/// Checks whether a member is up. Returns the reason if it is unreachable.
 async fn probe(address: &str, link: &Link) -> Result<(), String> {
     match Link::new_with(&[address], PROBE_TIMEOUT, link.credentials().clone())
         .leader()
         .await
     {
         Err(CallError::Unreachable { reason, .. }) => Err(reason),
-        // A member that knows no leader is up, too.
+        // A member that knows of no leader is still up.
         _ => Ok(()),
     }
 }
@@ -262,7 +265,7 @@ impl Overview {
         }
     }
 
-    /// Takes in whether each member is there.
+    /// Records each member's probe result, and adds a problem for each member that is down.
     fn take_probes(&mut self, probed: Vec<Result<(), String>>) {
         for (member, probed) in self.members.iter_mut().zip(probed) {
             member.state = Some(if probed.is_ok() { "up" } else { "down" });
@@ -279,7 +282,7 @@ impl Overview {
         self.healthy
     }
 
-    /// Whether the listed regions leave no gap.
+    /// Returns whether the listed regions cover the key space without gaps.
     pub(crate) fn has_all_keys(&self) -> bool {
         let end = self.region_list.iter().try_fold(&[][..], |end, next| {
             (next.start == end).then_some(&next.end[..])
@@ -294,7 +297,8 @@ impl Overview {
             .count()
     }
 
-    /// For messages: "3 of 3 stores up, 2 of 6 regions have their 3 replicas".
+    /// Returns a summary for messages, as in "3 of 3 stores up, 2 of 6 regions have their 3
+    /// replicas".
     pub(crate) fn one_line(&self) -> String {
         format!(
             "{} of {} stores up, {} of {} regions have their {} replicas",
@@ -345,7 +349,7 @@ fn member(member: &pdpb::Member, leader: u64) -> Member {
     }
 }
 
-/// The address in a member's URL.
+/// Extracts the address from a member's URL.
 pub(crate) fn address_in(url: &str) -> String {
     let address = url.parse::<Address>();
     address.map_or_else(|_| url.to_owned(), |address| address.to_string())
@@ -429,7 +433,8 @@ fn peer(peer: &metapb::Peer) -> Peer {
 }
 
 impl Region {
-    /// Stores that hold it: `1* 2 3 4(learner)`, the leader with a star.
+    /// Formats the stores of the region's peers, as in `1* 2 3 4(learner)`. A star marks the
+    /// leader.
     pub(crate) fn peers_line(&self) -> String {
         let mut peers = self.peers.clone();
         peers.sort_by_key(|peer| peer.store_id);

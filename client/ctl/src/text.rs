@@ -1,25 +1,25 @@
-//! How keys and values are typed and printed.
+//! Parsing and printing of keys and values.
 
 use std::fmt::Write;
 
-/// How the bytes of keys (and of values, when printed) stand in text.
+/// The text encoding of keys, and of printed values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Readable: printable ASCII and UTF-8 as it is, `\\`, `\n`, `\t`, `\r`, other bytes `\xNN`.
-    /// What is printed can be typed.
+    /// Printable ASCII and UTF-8 unchanged; `\\`, `\n`, `\t`, `\r` and `\xNN` for other bytes.
+    /// Printed keys are valid as input.
     #[default]
     Escaped,
-    /// The bytes themselves.
+    /// The bytes unchanged.
     Raw,
-    /// Two hexadecimal digits a byte.
+    /// Two hexadecimal digits per byte.
     Hex,
 }
 
 impl Format {
-    /// Reads what a user typed.
+    /// Parses user input into bytes.
     ///
     /// # Errors
-    /// One sentence that names the text and what would be right.
+    /// Returns a message that quotes the input and describes the expected form.
     pub(crate) fn parse(self, text: &str) -> Result<Vec<u8>, String> {
         match self {
             Format::Raw => Ok(text.as_bytes().to_vec()),
@@ -28,7 +28,7 @@ impl Format {
         }
     }
 
-    /// Prints bytes; with [`Format::Raw`] into bytes that need not be text.
+    /// Formats bytes for output. With [`Format::Raw`], the result may not be valid text.
     pub(crate) fn print(self, bytes: &[u8]) -> Vec<u8> {
         match self {
             Format::Raw => bytes.to_vec(),
@@ -38,7 +38,7 @@ impl Format {
     }
 }
 
-/// Two lower-case digits a byte.
+/// Encodes bytes as lowercase hexadecimal, two digits per byte.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()
@@ -49,7 +49,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// Readable and reversible.
+/// Escapes bytes into readable text. The encoding is reversible.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -71,7 +71,7 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// At most 40 characters of a printed key, for columns.
+/// Truncates a printed key to 40 characters for use in a table column.
 pub(crate) fn shortened(text: &str) -> String {
     const WIDTH: usize = 40;
     match text.char_indices().nth(WIDTH) {
@@ -106,19 +106,19 @@ fn parse_escaped(text: &str) -> Result<Vec<u8>, String> {
     })
 }
 
-/// What follows "unknown escape" in a message.
+/// The list of valid escapes, which follows "unknown escape" in error messages.
 pub(crate) const KNOWN_ESCAPES: &str = "known are \\\\ \\n \\t \\r and \\xNN";
 
-/// A backslash that begins no escape.
+/// A backslash that does not start a valid escape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownEscape {
-    /// Where the backslash is.
+    /// The byte offset of the backslash.
     pub(crate) at: usize,
-    /// The backslash and what follows it.
+    /// The backslash and the character after it.
     pub(crate) sequence: String,
 }
 
-/// Takes back what [`escaped`] did.
+/// Reverses [`escaped`].
 pub(crate) fn unescape(text: &[u8]) -> Result<Vec<u8>, UnknownEscape> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;

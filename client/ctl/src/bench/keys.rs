@@ -1,4 +1,4 @@
-//! Which keys a load asks for.
+//! Key selection for benchmark workloads.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,27 +9,28 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::Zipf;
 
-/// Everything that a load writes begins so, and nothing else does.
+/// The prefix reserved for the keys that a benchmark writes.
 pub(super) const PREFIX: &[u8] = b"tinykv-ctl/bench/";
 
-/// The first key behind them.
+/// The exclusive end of the benchmark's key range.
 pub(super) const PREFIX_END: &[u8] = b"tinykv-ctl/bench0";
 
-/// The exponent of YCSB's distribution: of a million keys, a tenth gets nine tenths of all requests.
+/// The exponent of YCSB's Zipfian distribution. With a million keys, 10% of them get over 80% of the
+/// requests.
 const SKEW: f64 = 0.99;
 
-/// How often which key is asked for.
+/// The distribution of requests over the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Distribution {
-    /// Each as often as the others
+    /// All keys are equally likely
     Uniform,
-    /// Few very often, spread over the key space
+    /// A few hot keys, spread over the key space
     Zipfian,
-    /// The newest most often
+    /// The newest keys are the most likely
     Latest,
 }
 
-/// The keys that there are.
+/// The set of existing keys, identified by number.
 #[derive(Debug)]
 pub(super) struct Keys {
     distribution: Distribution,
@@ -38,7 +39,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Keys 0 to `count`, of which there is one at least.
+    /// Creates the set of keys `0..count`. The set has at least one key.
     pub(super) fn new(distribution: Distribution, count: u64) -> Keys {
         let count = count.max(1);
         Keys {
@@ -48,7 +49,7 @@ impl Keys {
         }
     }
 
-    /// A key that exists.
+    /// Picks an existing key according to the distribution.
     pub(super) fn choose(&self, random: &mut SmallRng) -> u64 {
         let count = self.count.load(Ordering::Relaxed);
         let mut rank = || self.ranks.sample(random) as u64 - 1;
@@ -63,20 +64,20 @@ impl Keys {
         }
     }
 
-    /// A key that nobody has written yet.
+    /// Allocates a key that has not been written yet.
     pub(super) fn add(&self) -> u64 {
         self.count.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// The key of a number; in the order of the numbers.
+/// Returns the key for a number. Keys sort in numeric order.
 pub(super) fn key(number: u64) -> Bytes {
     let mut key = PREFIX.to_vec();
     key.extend_from_slice(format!("{number:012}").as_bytes());
     Bytes::from(key)
 }
 
-/// A caller's own source of chance.
+/// Returns a random number generator seeded with the caller's index.
 pub(super) fn random(caller: usize) -> SmallRng {
     SmallRng::seed_from_u64(caller as u64)
 }
@@ -87,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// The share of the most wanted tenth, and the most wanted key.
+    /// Returns the percentage of requests for the hottest 10% of the keys, and the hottest key.
     fn drawn(distribution: Distribution) -> (u32, u64) {
         let keys = Keys::new(distribution, 1_000);
         let mut random = random(1);

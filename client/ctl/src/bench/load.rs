@@ -1,4 +1,4 @@
-//! The load: callers that ask, each for itself, as fast as answers come or at a fixed rate.
+//! The load generator: independent callers that send requests back to back or at a fixed rate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,30 +16,30 @@ use super::keys::{Keys, PREFIX_END, key, random};
 use super::measure::{Measured, kind, kind_of_transaction};
 use super::workload::{Operation, Workload};
 
-/// Values are cut out of so many random bytes beside their own length.
+/// Size of the random pool from which values are sliced, in addition to the length of one value.
 const POOL_BYTES: usize = 1 << 20;
 
-/// The shared state of callers on the same connections.
+/// The clients shared by all callers that use the same connections.
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
     pub(super) plain: RawClient,
-    /// Only where the workload makes transactions.
+    /// `None` unless the workload uses transactions.
     pub(super) transactions: Option<TransactionClient>,
 }
 
-/// A load under way; all callers share it.
+/// The state of a running benchmark, shared by all callers.
 #[derive(Debug)]
 pub(super) struct Load {
     pub(super) workload: Workload,
     pub(super) keys: Keys,
     pub(super) values: Values,
-    /// Keys of a batch, and of a scan.
+    /// Number of keys per batch or scan.
     pub(super) length: u32,
     pub(super) pace: Pace,
     pub(super) measured: Mutex<Measured>,
 }
 
-/// The source of values: random bytes, which no compression makes smaller.
+/// The source of values: random, and therefore incompressible, bytes.
 #[derive(Debug)]
 pub(super) struct Values {
     pool: Bytes,
@@ -62,10 +62,10 @@ impl Values {
     }
 }
 
-/// When calls begin.
+/// The schedule on which calls start.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Between two calls of all callers together; `None`: each caller goes on at once.
+    /// The interval between calls, across all callers. With `None`, callers never wait.
     interval: Option<Duration>,
     begun: AtomicU64,
     start: Instant,
@@ -80,8 +80,8 @@ impl Pace {
         }
     }
 
-    /// Waits for the moment of the next call. A caller that is late is told when it should have begun: what
-    /// the call waited for others is part of its latency.
+    /// Waits until the next call is due and returns its scheduled start time. The time is in the
+    /// past if the caller is late, so queueing delay counts toward the call's latency.
     async fn next(&self) -> Instant {
         let Some(interval) = self.interval else {
             return Instant::now();
@@ -95,7 +95,7 @@ impl Pace {
 }
 
 impl Load {
-    /// Asks until the time is over.
+    /// Runs one caller, sending requests until `end`.
     pub(super) async fn call(&self, clients: &Clients, caller: usize, end: Instant) {
         let mut random = random(caller + 1);
         loop {
@@ -210,7 +210,7 @@ impl Load {
     }
 }
 
-/// Why a batch failed: what happened to its first part that did.
+/// Returns the error of the first failed part of a batch.
 fn first(error: BatchError) -> Error {
     let mut failed = error.failed.into_iter();
     failed.next().expect("a batch fails for a part of it").error

@@ -9,7 +9,7 @@ use tinykv_client::{Error, Reason, TransactionError};
 
 use super::workload::Operation;
 
-/// Latencies are kept to within one in a hundred.
+/// Significant digits of the latency histograms, which gives a precision of 1%.
 const DIGITS: u8 = 2;
 
 /// The measurements since the last report.
@@ -30,7 +30,7 @@ pub(super) struct Latency {
     pub(super) max_us: u64,
 }
 
-/// Calls that failed in one way.
+/// The number of calls that failed with one kind of error.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Failures {
     pub(super) kind: &'static str,
@@ -63,12 +63,12 @@ impl Measured {
         }
     }
 
-    /// Calls that succeeded.
+    /// Returns the number of successful calls.
     pub(super) fn count(&self) -> u64 {
         self.latencies.values().map(Histogram::len).sum()
     }
 
-    /// Calls that did not.
+    /// Returns the number of failed calls.
     pub(super) fn failures(&self) -> u64 {
         self.errors.values().sum()
     }
@@ -95,7 +95,7 @@ impl Measured {
     }
 }
 
-/// The kind of an error, for programs.
+/// Returns a machine-readable name for the kind of a transaction error.
 pub(super) fn kind_of_transaction(error: &TransactionError) -> &'static str {
     match error {
         TransactionError::Call(error) => kind(error),
@@ -105,7 +105,7 @@ pub(super) fn kind_of_transaction(error: &TransactionError) -> &'static str {
     }
 }
 
-/// The kind of an error, for programs.
+/// Returns a machine-readable name for the kind of an error.
 pub(super) fn kind(error: &Error) -> &'static str {
     let Error::DefinitelyNot { reason, .. } = error else {
         return "undetermined";

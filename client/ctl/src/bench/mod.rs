@@ -1,7 +1,7 @@
-//! `bench`: how fast a cluster is, by a load as people have it.
+//! `bench`: measures a cluster's throughput and latency under a realistic workload.
 //!
-//! The keys that the workload needs are written first, then callers ask for a while that is not measured, and
-//! then for one that is. All keys lie behind a prefix of their own, which is emptied in the end.
+//! A run first writes the keys that the workload needs. An unmeasured warm-up follows, then the
+//! measured period. All keys share a reserved prefix, which is deleted at the end.
 
 mod keys;
 mod load;
@@ -30,53 +30,56 @@ use measure::Measured;
 use report::Report;
 use workload::Workload;
 
-/// Keys written with one call before the load begins, and such calls at a time.
+/// Number of keys per batch, and of concurrent batches, when the initial keys are written.
 const FILL_KEYS: u64 = 500;
 const FILL_CALLS: usize = 16;
 
 /// Flags of `bench`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Latency counts from the moment a call begins; with --rate from the moment it should have begun, so \
-that a cluster that falls behind does not look fast. Nothing but keys that begin with \
-`tinykv-ctl/bench/` is written, and they are removed in the end. The YCSB workloads are those of the \
+Latency is measured from the start of a call or, with --rate, from its scheduled start, so that a \
+cluster that falls behind does not look fast. Only keys with the prefix `tinykv-ctl/bench/` are \
+written, and they are deleted at the end. The YCSB workloads are those of the \
 Yahoo! Cloud Serving Benchmark.")]
 pub(crate) struct Bench {
-    /// What is measured
+    /// Workload to run
     #[arg(value_enum, default_value = "ycsb-a")]
     workload: Workload,
-    /// Callers that ask at the same time, each one call after the other
+    /// Number of concurrent callers, each with one call in flight
     #[arg(long, value_name = "N", default_value = "64")]
     callers: NonZeroUsize,
-    /// Clients that share the callers, each with connections of its own
+    /// Number of clients among which the callers are divided, each with its own connections
     #[arg(long, value_name = "N", default_value = "1")]
     connections: NonZeroUsize,
-    /// Keys there are
+    /// Number of keys
     #[arg(long, value_name = "N", default_value = "100000")]
     keys: NonZeroU64,
-    /// Bytes of a value
+    /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100,
           value_parser = clap::value_parser!(u32).range(0..=tinykv_keys::VALUE_BYTES_MAX as i64))]
     value_size: u32,
-    /// How often which key is asked for [default: as the workload says, or each as often as the others]
+    /// Distribution of requests over the keys [default: as the YCSB workload defines, otherwise
+    /// uniform]
     #[arg(long, value_enum)]
     distribution: Option<Distribution>,
-    /// Keys of a batch, and of a scan
+    /// Number of keys per batch or scan
     #[arg(long, value_name = "N", default_value = "50")]
     length: NonZeroU32,
-    /// Seconds that are measured
+    /// Length of the measurement in seconds
     #[arg(long, value_name = "SECONDS", default_value = "10")]
     duration: NonZeroU32,
-    /// Seconds before, which are not
+    /// Length of the unmeasured warm-up in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     warm_up: u32,
-    /// Calls that begin each second, whether or not earlier ones have ended [default: as fast as possible]
+    /// Calls to start per second, whether or not earlier calls have finished [default: as fast as
+    /// possible]
     #[arg(long, value_name = "N", default_value_if("check", "true", "1000"))]
     rate: Option<NonZeroU32>,
     /// Keep the keys, so that the next run does not have to write them again
     #[arg(long)]
     keep: bool,
-    /// Print PASS if the cluster keeps up with --rate [default: 1000] without an error and with p99 below 500 ms; else FAIL
+    /// Print PASS if the cluster sustains --rate [default: 1000] with no errors and a p99 latency
+    /// below 500 ms, otherwise FAIL
     #[arg(long)]
     check: bool,
 }
@@ -159,7 +162,7 @@ impl Bench {
         let mut measured = watch(&load.measured, end).await;
         let seconds = begun.elapsed().as_secs_f64();
         let taken = stores::taken(global).await?;
-        // Calls that began in time count, although the last of them end a little later.
+        // Calls that started before the deadline count, even if they finish slightly after it.
         while callers.join_next().await.is_some() {}
         measured.add(std::mem::take(&mut *load.measured.lock()));
         Ok(Report {
@@ -206,14 +209,14 @@ impl Bench {
     }
 }
 
-/// Removes whatever a load has written.
+/// Deletes all raw keys with the benchmark's prefix.
 async fn empty(client: &RawClient) -> Result<(), Failure> {
     let (start, end) = (Bytes::from_static(PREFIX), Bytes::from_static(PREFIX_END));
     client.delete_range(start, end).await?;
     Ok(())
 }
 
-/// Tells every second what that second brought, until the load ends; all of it together.
+/// Prints a progress line every second until `end`, and returns the combined measurements.
 async fn watch(measured: &Mutex<Measured>, end: Instant) -> Measured {
     let mut all = Measured::default();
     let mut seconds = interval(Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! The report: a table for people, JSON for programs.
+//! The benchmark report, printed as tables or as JSON.
 
 use serde::Serialize;
 
@@ -7,13 +7,13 @@ use super::stores::Taken;
 use super::workload::Workload;
 use crate::output::{self, Output};
 
-/// What a load came to.
+/// The results of a benchmark run.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     #[serde(serialize_with = "name")]
     pub(super) workload: Workload,
     pub(super) callers: usize,
-    /// That were measured.
+    /// Length of the measured period.
     pub(super) seconds: f64,
     pub(super) calls_per_second: f64,
     pub(super) latencies: Vec<Latency>,
@@ -33,7 +33,7 @@ fn workload_name(workload: Workload) -> String {
     value.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-/// One second of a load in a line.
+/// Formats one second of measurements as a progress line.
 pub(super) fn progress(measured: &Measured) -> String {
     let slowest = measured.latencies().iter().map(|one| one.p99_us).max();
     format!(

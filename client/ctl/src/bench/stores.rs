@@ -1,4 +1,4 @@
-//! What the stores took of their machines, by their own figures.
+//! The stores' CPU and memory usage, read from their metrics.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use crate::status::{Store, overview};
 
 use crate::command::{Failure, Global};
 
-/// Time a store has to tell its figures.
+/// Timeout for fetching a store's metrics.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What a store took during a load.
+/// A store's resource usage during a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Taken {
     pub(super) id: u64,
     pub(super) address: String,
-    /// Processor time, of the program and of the kernel for it.
+    /// CPU time, user and system combined.
     pub(super) cpu_seconds: f64,
-    /// Memory at the end.
+    /// Resident memory at the end of the run.
     pub(super) resident_bytes: u64,
 }
 
-/// What each store took up to now. Stores that do not tell are left out.
+/// Returns each store's cumulative resource usage. Stores that do not respond are omitted.
 pub(super) async fn taken(global: &Global) -> Result<Vec<Taken>, Failure> {
     let stores = overview(&global.link()).await?.stores;
     let mut taken = Vec::new();
@@ -35,12 +35,12 @@ pub(super) async fn taken(global: &Global) -> Result<Vec<Taken>, Failure> {
     Ok(taken)
 }
 
-/// What each store took since then.
+/// Returns each store's resource usage since the sample `before`.
 pub(super) fn since(before: &[Taken], now: Vec<Taken>) -> Vec<Taken> {
     let mut taken = now;
     taken.retain_mut(|store| {
         let before = before.iter().find(|before| before.id == store.id);
-        // One that was started anew has counted from the beginning.
+        // A store that restarted has reset its counter, so it is omitted.
         let before = before.filter(|before| before.cpu_seconds <= store.cpu_seconds);
         store.cpu_seconds -= before.map_or(0.0, |before| before.cpu_seconds);
         before.is_some()
@@ -59,7 +59,7 @@ async fn ask(store: Store, global: &Global) -> Option<Taken> {
     })
 }
 
-/// The page `/metrics` of a store.
+/// Fetches a store's `/metrics` page.
 async fn figures(address: &str, global: &Global) -> std::io::Result<String> {
     let address: Address = address.parse().map_err(std::io::Error::other)?;
     let mut stream = global.credentials.open(address.as_str()).await?;

@@ -1,4 +1,4 @@
-//! Workloads: which operations, in which proportion, on which keys.
+//! Benchmark workloads: the mix of operations and the key distribution of each.
 
 use std::fmt;
 
@@ -11,35 +11,35 @@ pub(crate) enum Workload {
     Put,
     /// Read values
     Get,
-    /// Read keys and values in order, from a key on
+    /// Scan keys and values in order, starting at a random key
     Scan,
-    /// Write many values with one call
+    /// Write a batch of values per call
     BatchPut,
-    /// Read many values with one call
+    /// Read a batch of values per call
     BatchGet,
-    /// Write a key if it holds what was read before
+    /// Read a key, then compare and swap it
     Cas,
-    /// Add to numbers
+    /// Increment counters
     Incr,
-    /// Write keys by transactions
+    /// Write one key per transaction
     Txn,
-    /// Exchange the values of two keys by transactions
+    /// Swap the values of two keys per transaction
     Exchange,
-    /// Half reads, half updates: sessions
+    /// 50% reads, 50% updates (session store)
     YcsbA,
-    /// 95 % reads, 5 % updates: tags of photos
+    /// 95% reads, 5% updates (photo tags)
     YcsbB,
-    /// Reads alone: user profiles
+    /// 100% reads (user profiles)
     YcsbC,
-    /// 95 % reads of the newest, 5 % inserts: status updates
+    /// 95% reads, mostly of the newest keys, 5% inserts (status updates)
     YcsbD,
-    /// 95 % scans, 5 % inserts: threads of conversations
+    /// 95% scans, 5% inserts (conversation threads)
     YcsbE,
-    /// Half reads, half reads with an update of the same key: user records
+    /// 50% reads, 50% read-modify-writes (user records)
     YcsbF,
 }
 
-/// One kind of operation; latencies are told for each.
+/// A kind of operation. Latencies are reported separately for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
     Read,
@@ -74,7 +74,7 @@ impl fmt::Display for Operation {
 }
 
 impl Workload {
-    /// How many of a hundred operations are of which kind.
+    /// Returns the workload's operations, each with its share in percent.
     pub(super) fn mix(self) -> &'static [(u32, Operation)] {
         match self {
             Workload::Put => &[(100, Operation::Update)],
@@ -94,7 +94,7 @@ impl Workload {
         }
     }
 
-    /// The operation for a number below 100.
+    /// Maps a number in `0..100` to an operation according to the mix.
     pub(super) fn operation(self, mut number: u32) -> Operation {
         let mix = self.mix();
         let chosen = mix.iter().find(|(share, _)| {
@@ -105,7 +105,7 @@ impl Workload {
         chosen.unwrap_or(&mix[0]).1
     }
 
-    /// As the workload was defined.
+    /// Returns the workload's default key distribution.
     pub(super) fn distribution(self) -> Distribution {
         match self {
             Workload::YcsbD => Distribution::Latest,
@@ -118,12 +118,12 @@ impl Workload {
         }
     }
 
-    /// Whether its keys have to be there before it begins.
+    /// Returns whether the keys must be written before the workload starts.
     pub(super) fn needs_keys(self) -> bool {
         !matches!(self, Workload::Put | Workload::BatchPut | Workload::Incr) && !self.transacts()
     }
 
-    /// Whether it writes the keys of transactions, which are others.
+    /// Returns whether the workload writes transactional keys, which are separate from raw keys.
     pub(super) fn transacts(self) -> bool {
         matches!(self, Workload::Txn | Workload::Exchange)
     }

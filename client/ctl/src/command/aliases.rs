@@ -1,4 +1,4 @@
-//! The words that operators of TiKV type, and ours for them.
+//! Aliases that translate commands familiar to TiKV operators into `tinykv-ctl` commands.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,7 +7,8 @@ use clap::CommandFactory;
 
 use super::Cli;
 
-/// `#…` stands for a number, `$…` for any word. Flags may follow.
+/// Pairs of an alias and its translation. `#…` matches a number and `$…` matches any word. Flags
+/// may follow an alias.
 const ALIASES: [(&str, &str); 27] = [
     ("health", "status"),
     ("region #r", "region show #r"),
@@ -56,7 +57,7 @@ const ALIASES: [(&str, &str); 27] = [
     ("member", "member list"),
 ];
 
-/// Our command line for one of PD's.
+/// Translates a PD-style command line. Returns `None` if no alias matches.
 pub(super) fn translate(arguments: &[OsString]) -> Option<Vec<OsString>> {
     let ((program, rest), command) = (arguments.split_first()?, Cli::command());
     let (mut globals, mut words, mut rest) =

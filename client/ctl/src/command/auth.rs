@@ -1,4 +1,4 @@
-//! `auth enable | disable | status`, and the two calls that all commands about the policy make.
+//! `auth enable | disable | status`, and the two calls shared by all access policy commands.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use super::{Failure, Global};
 use crate::protection::survey;
 use crate::status::overview;
 
-/// How long a command waits until all processes enforce its change, and how often it looks.
+/// Maximum time to wait until all processes enforce a change, and the polling interval.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(5);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// The time in which processes follow placement.
+/// The time that processes need to pick up a policy change from the placement driver.
 const FOLLOW_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum AuthCommand {
-    /// Enforce grants. All processes need certificates, and you have to be an administrator
+    /// Enforce grants. All processes need certificates, and you must be an administrator
     Enable,
     /// Stop enforcing grants; users and roles are kept
     Disable,
@@ -56,7 +56,7 @@ impl AuthCommand {
     }
 }
 
-/// The policy, without the hashes of secrets.
+/// Fetches the access policy, without the hashes of secrets.
 pub(super) async fn policy(global: &Global) -> Result<Policy, Failure> {
     let answer = global
         .link()
@@ -67,7 +67,8 @@ pub(super) async fn policy(global: &Global) -> Result<Policy, Failure> {
     })
 }
 
-/// Makes a change, and waits for the processes to follow, so that the next command can rely on it.
+/// Changes the policy and waits for all processes to apply it, so that the next command can rely on
+/// the change. Returns the new revision.
 pub(super) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Failure> {
     let link = global.link();
     let cluster = overview(&link).await?;
@@ -81,7 +82,8 @@ pub(super) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Fai
         }
         answer => answer?.revision,
     };
-    // The caller's own secret may be invalid now, and further calls with it would count as failed logins.
+    // Do not poll: the change may have invalidated the caller's own secret, and further calls with
+    // it would count as failed logins.
     if global.credentials.authorization().is_some()
         && steps
             .iter()
@@ -108,7 +110,7 @@ pub(super) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Fai
     Ok(revision)
 }
 
-/// Makes a change and prints it.
+/// Changes the policy and prints the result.
 pub(super) async fn change_and_show(global: &Global, steps: &[Change]) -> Result<(), Failure> {
     let revision = change(global, steps).await?;
     let done: Vec<String> = steps.iter().map(Change::to_string).collect();

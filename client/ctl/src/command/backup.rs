@@ -1,4 +1,4 @@
-//! `backup`: the subcommands, and those that only look at a place or remove from it.
+//! `backup`: defines the subcommands and implements those that only list, show or delete backups.
 
 mod create;
 mod verify;
@@ -17,37 +17,38 @@ use crate::text::{escaped, shortened};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum BackupCommand {
-    /// Make a backup; regions that have not changed keep their files
+    /// Create a backup; the files of unchanged regions are reused
     Create(create::Create),
-    /// List the backups in a place, oldest first
+    /// List the backups at a location, oldest first
     List(Url),
     /// Show a backup and its files
     Show(Chosen),
     /// Restore a backup into a temporary cluster on this machine, and compare every key
     Verify(Chosen),
-    /// Remove backups, and the files that no backup names
+    /// Delete backups, and the files that no remaining backup references
     Delete {
         #[command(flatten)]
         removing: Removing,
-        /// The backups, as `backup list` names them
+        /// Backup ids, as shown by `backup list`
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
-    /// Remove all but the newest backups, and the files that no backup names
+    /// Delete all but the newest backups, and the files that no remaining backup references
     Keep {
         #[command(flatten)]
         removing: Removing,
-        /// Number of backups that stay
+        /// Number of backups to keep
         #[arg(long, value_name = "N")]
         last: NonZeroUsize,
     },
-    /// Show, set or end the schedule of backups
+    /// Show, set or turn off the backup schedule
     Schedule(create::Schedule),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Url {
-    /// A directory that all stores share, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH
+    /// Backup location: a directory shared by all stores, s3://BUCKET/PATH, gs://BUCKET/PATH or
+    /// az://CONTAINER/PATH
     url: String,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Url {
 pub(super) struct Chosen {
     #[command(flatten)]
     place: Url,
-    /// The backup, as `backup list` names it [default: the newest]
+    /// Backup id, as shown by `backup list` [default: the newest]
     id: Option<String>,
 }
 
@@ -78,13 +79,13 @@ struct Summary {
     cluster_id: u64,
     regions: usize,
     keys: u64,
-    /// Of keys and values.
+    /// Total size of the keys and values.
     bytes: u64,
     stored_bytes: u64,
     written_bytes: u64,
     is_one_moment: bool,
     is_verified: bool,
-    /// One of its files was found damaged, and has not been written again.
+    /// Whether one of the backup's files was found damaged and has not been rewritten since.
     is_damaged: bool,
 }
 
@@ -114,7 +115,8 @@ impl Chosen {
     }
 }
 
-/// Does `work` while no removal can take a backup out of the place.
+/// Runs `work` while the backups in `place` are protected from removal. Warns and continues if they
+/// cannot be protected.
 pub(super) async fn while_reading(
     place: &Place,
     work: impl Future<Output = Result<(), Failure>>,

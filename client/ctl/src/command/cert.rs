@@ -18,9 +18,10 @@ pub(super) struct Cert {
 
 #[derive(Debug, clap::Subcommand)]
 enum CertCommand {
-    /// Make an authority: ca.crt and ca.key
+    /// Create a certificate authority: ca.crt and ca.key
     Init {
-        /// Also issue `process`, for stores and placement members on these hosts, and the user's certificate `admin`
+        /// Also issue two certificates: `process`, for stores and placement members on these hosts,
+        /// and the user certificate `admin`
         #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
         host: Vec<String>,
     },
@@ -29,19 +30,20 @@ enum CertCommand {
         /// Name of the user or the process
         #[arg(value_parser = authority::name)]
         name: String,
-        /// Make it one for stores and placement members on these hosts. Such a certificate may do everything
+        /// Issue a process certificate, for stores and placement members on these hosts. Such a
+        /// certificate has all permissions
         #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
         host: Vec<String>,
-        /// Days for which it is valid
+        /// Validity period in days
         #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
-        /// Replace the files if they exist; the hosts stay unless --host is given
+        /// Replace existing files; the hosts are kept unless --host is given
         #[arg(long)]
         replace: bool,
     },
-    /// Make a new authority; ca.crt trusts the former one, too, until `cert retire`
+    /// Create a new authority; ca.crt also trusts the previous one until `cert retire`
     Rotate,
-    /// Remove former authorities from ca.crt
+    /// Remove previous authorities from ca.crt
     Retire,
 }
 

@@ -1,10 +1,11 @@
-//! `check`: whether all replicas of each region hold the same.
+//! `check`: verifies that all replicas of each region hold the same data.
 //!
-//! Region by region, in key order: the leader's store compares the replicas at one index of the log and
-//! tells what each holds ([`verdict`]). Before each attempt the placement driver is asked anew where
-//! the region is and who leads it, and the walk goes on where the region that was checked ended: splits,
-//! merges and new leaders on the way leave no gap. A region that cannot be checked is tried again for
-//! a while, then reported as unchecked, and the walk goes on.
+//! Regions are checked one at a time, in key order. The leader's store compares the replicas at one
+//! log index and reports each replica's checksum ([`verdict`]). Before each attempt, the command
+//! asks the placement driver for the region's current range and leader. The next check starts at
+//! the end key of the region just checked, so concurrent splits, merges and leader changes leave no
+//! gap. A region that cannot be checked is retried for a while, then reported as unchecked and
+//! skipped.
 
 mod verdict;
 
@@ -26,13 +27,14 @@ use crate::status::overview_with_regions;
 use super::{Failure, Global};
 use verdict::Verdict;
 
-/// The default time for one region: its data is read slowly, so that other requests are not delayed.
+/// Default timeout for one region. It is long because stores read the data slowly, to avoid
+/// delaying other requests.
 const REGION_TIME: Duration = Duration::from_secs(120);
-/// How long a store may take to be connected to.
+/// Timeout for connecting to a store.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
-/// How long a check is repeated while the region moves or its store is busy.
+/// Maximum time to retry a check while the region is moving or its store is busy.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two attempts.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Flags of `check`.
@@ -52,7 +54,7 @@ pub(crate) struct Check {
     /// Check all regions
     #[arg(long, conflicts_with_all = ["from", "to"])]
     all: bool,
-    /// First region to check: the one that holds this key, in the format of --format
+    /// Start at the region that contains this key, in the format of --format
     #[arg(long, value_name = "KEY")]
     from: Option<String>,
     /// Check only regions with keys below this one
@@ -60,7 +62,7 @@ pub(crate) struct Check {
     to: Option<String>,
 }
 
-/// A region as it stands now, and where it is led.
+/// A region's current metadata and the address of its leader.
 struct Place {
     region: metapb::Region,
     /// `None` while there is no leader.
@@ -71,7 +73,7 @@ impl Check {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let mut found = Vec::new();
         let walked = self.walk(global, &mut found).await;
-        // The regions checked until then are printed, however it ended.
+        // Print the regions checked so far, even if the walk failed.
         if !found.is_empty() || walked.is_ok() {
             verdict::print(global.output(), &found);
         }
@@ -108,7 +110,8 @@ impl Check {
     }
 }
 
-/// Where regions begin; all must be known before anything is checked.
+/// Returns the start key of each region in `ids`. Fails on an unknown id, before any region is
+/// checked.
 async fn starts(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failure> {
     let regions = overview_with_regions(link).await?.region_list;
     let start = |id: &u64| {
@@ -119,7 +122,8 @@ async fn starts(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failure> 
     ids.iter().map(start).collect()
 }
 
-/// Checks the region that holds a routing key, which must be the one that is wanted; and where it ends.
+/// Checks the region that contains the routing key `start`, and returns the verdict and the
+/// region's end key. If that region is not `wanted`, reports `wanted` as merged.
 async fn check(
     global: &Global,
     link: &Link,

@@ -1,4 +1,4 @@
-//! `clone`: a second cluster whose processes are children of this one's.
+//! `clone`: manages clones, which are clusters run by child processes of this cluster's processes.
 
 use std::time::Duration;
 
@@ -16,34 +16,34 @@ use crate::output;
 use crate::processes::{self, Process};
 use crate::status::{overview, overview_with_regions};
 
-/// How long a process may take to make its child, and the clone to be ready.
+/// Timeout for a process to create its child, and for the clone to become ready.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum CloneCommand {
-    /// Make and start a clone with all keys of this moment, and one replica of each region
+    /// Create and start a clone with a snapshot of all keys and one replica per region
     Create {
-        /// Letters, digits, - and _
+        /// Name of the clone: letters, digits, - and _
         name: String,
-        /// Number to add to the ports of this cluster [default: any free ports]
+        /// Offset to add to this cluster's ports [default: any free ports]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         port_offset: Option<u16>,
     },
     /// List the processes of all clones
     List,
-    /// Start the processes of a clone that do not run
+    /// Start the stopped processes of a clone
     Start {
-        /// The clone
+        /// Name of the clone
         name: String,
     },
-    /// Stop a clone; its data stays
+    /// Stop a clone and keep its data
     Stop {
-        /// The clone
+        /// Name of the clone
         name: String,
     },
     /// Stop a clone and remove its data
     Delete {
-        /// The clone
+        /// Name of the clone
         name: String,
         /// Confirm the removal
         #[arg(long)]
@@ -142,7 +142,8 @@ async fn create(
             moment: moment.id,
             ..request(CloneAction::Create, name)
         };
-        // The leader from after the moment has given out all ids and timestamps that are in it.
+        // Look up the placement leader after the capture: its state then covers every id and
+        // timestamp in the captured data.
         let members = processes::all(
             &overview(cluster.link()).await?,
             &global.credentials,
@@ -208,7 +209,8 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
     }
 }
 
-/// By clone; placement comes first in each.
+/// Lists the processes of all clones, sorted by clone name, with the placement driver first in each
+/// clone.
 async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
     let (mut children, request) = (Vec::new(), request(CloneAction::List, ""));
     for (host, answer) in parents

@@ -1,4 +1,4 @@
-//! `completion`: what a shell needs to complete commands and flags.
+//! `completion`: generates shell completion scripts.
 
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -6,7 +6,7 @@ use clap_complete::Shell;
 use super::Cli;
 use crate::output;
 
-/// Print a completion script, to be saved where the shell looks for them
+/// Print a completion script; save it in your shell's completion directory
 #[derive(Debug, clap::Args)]
 pub(crate) struct Completion {
     #[arg(value_enum)]

@@ -1,4 +1,4 @@
-//! `config show | set`: the settings of the cluster, in force at once.
+//! `config show | set`: cluster settings. Changes take effect immediately.
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -13,12 +13,12 @@ use super::{Failure, Global};
 pub(crate) enum ConfigCommand {
     /// List all settings
     Show,
-    /// Change a setting, at once and permanently
+    /// Change a setting; the change is persistent and takes effect immediately
     Set {
-        /// Name, as in `config show`
+        /// Name of the setting, as shown by `config show`
         #[arg(value_name = "NAME")]
         name: String,
-        /// Value, as in `config show`
+        /// New value, in the format shown by `config show`
         #[arg(value_name = "VALUE")]
         value: String,
         /// Only show what would move
@@ -27,7 +27,7 @@ pub(crate) enum ConfigCommand {
     },
 }
 
-/// A setting.
+/// A setting's name and value.
 #[derive(Clone, Debug, Serialize)]
 struct Setting {
     name: String,

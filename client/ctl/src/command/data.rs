@@ -19,7 +19,7 @@ use super::{Failure, Global};
 pub(crate) struct Put {
     /// Key, in the format of --format
     key: String,
-    /// Value, as typed [default: standard input]
+    /// Value, taken literally [default: standard input]
     value: Option<String>,
     /// Time to live in seconds
     #[arg(long, value_name = "SECONDS", value_parser = super::seconds)]
@@ -60,10 +60,10 @@ impl Put {
     }
 }
 
-/// The keys that a command is about: a prefix, or from a key to another.
+/// The key range of a command: either a prefix, or a start key and an end key.
 #[derive(Debug, clap::Args)]
 pub(super) struct Range {
-    /// First key, in the format of --format [default: the first of all]
+    /// Start key, in the format of --format [default: the first key]
     #[arg(value_name = "FROM")]
     from: Option<String>,
     /// End key, exclusive [default: none]
@@ -75,7 +75,7 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// Lower bound and end; an empty end is the end of all keys.
+    /// Returns the start key and the exclusive end key. An empty end key means unbounded.
     pub(super) fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
         let parse = |text: &Option<String>| -> Result<Bytes, Failure> {
             text.as_ref()
@@ -187,7 +187,8 @@ pub(crate) struct Del {
 }
 
 impl Del {
-    /// Prints how many of the keys were there; of a prefix, just before.
+    /// Deletes the keys and prints how many existed. With `--prefix`, the keys are counted just
+    /// before the deletion.
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         if let Some(behind) = &self.prefix {
             // Users of etcdctl put the key before the flag.
@@ -285,7 +286,7 @@ pub(crate) struct Checksum {
     range: Range,
 }
 
-/// What `checksum` prints.
+/// The output of `checksum`.
 #[derive(Debug, Serialize)]
 struct Sum {
     /// Sixteen hexadecimal digits.
@@ -350,7 +351,7 @@ impl Cas {
     }
 }
 
-/// A client that has not connected yet: an invalid request is refused before it does.
+/// Creates a client that connects lazily, so an invalid request is rejected without a connection.
 pub(super) fn connect(global: &Global) -> RawClient {
     let options = Options {
         deadline: global.call_timeout(),
@@ -358,7 +359,8 @@ pub(super) fn connect(global: &Global) -> RawClient {
     RawClient::new_with(&global.placement, options, global.credentials.clone())
 }
 
-/// A line of `scan`: readable, it is one of a TSV file that `import` reads.
+/// Formats one line of `scan` output. In the escaped format, this is a TSV line that `import` can
+/// read.
 pub(super) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     match (format, value) {
@@ -374,7 +376,7 @@ pub(super) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u
     line
 }
 
-/// Values are printed as they are unless hexadecimal is asked for.
+/// Formats a value for printing: unchanged, unless the format is hexadecimal.
 pub(super) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
     match format {
         Format::Escaped | Format::Raw => value.to_vec(),
@@ -382,7 +384,8 @@ pub(super) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The end of the keys that begin with a prefix; empty if there is none.
+/// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
+/// unbounded.
 pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

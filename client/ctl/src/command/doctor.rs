@@ -1,4 +1,4 @@
-//! `doctor`: looks for the causes of later trouble.
+//! `doctor`: checks the cluster for conditions that may cause problems later.
 
 use std::collections::BTreeSet;
 
@@ -25,19 +25,19 @@ struct Finding {
     text: String,
 }
 
-/// A process that has answered.
+/// The health data of a process that responded.
 #[derive(Debug, Default)]
 struct Examined {
     name: String,
     vitals: Vitals,
-    /// The least and the most that its clock can have shown when the examination began.
+    /// Lower and upper bounds on the process's wall clock at the start of the examination.
     clock_ms: (i64, i64),
 }
 
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     let (overview, began) = (overview(&global.link()).await?, Instant::now());
     let examine = async |process: Process| {
-        // The first call makes the connection.
+        // The first call only establishes the connection, so that the second can be timed.
         process.examine("").await?;
         let (asked, vitals, answered) =
             (began.elapsed(), process.examine("").await?, began.elapsed());
@@ -194,7 +194,7 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
     findings.extend(each(
         "backups",
         failed.collect(),
-        "none has failed since the last whole one",
+        "none has failed since the last complete one",
     ));
     findings.push(judge(
         "majorities",
@@ -217,7 +217,7 @@ fn judge(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Findi
     }
 }
 
-/// A finding for each warning, or one that all is well.
+/// Returns one finding per warning, or a single passing finding if there are no warnings.
 fn each(check: &'static str, warnings: Vec<String>, well: &str) -> Vec<Finding> {
     let is_ok = warnings.is_empty();
     warnings

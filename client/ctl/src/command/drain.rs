@@ -1,7 +1,7 @@
-//! `store drain | cancel-drain`: a store leaves the cluster, or stays after all.
+//! `store drain | cancel-drain`: starts or cancels the removal of a store from the cluster.
 //!
-//! A drain belongs to the cluster, not to this command: it continues when the command is interrupted,
-//! and when placement gets another leader.
+//! The cluster runs the drain, so it continues if the command is interrupted or the placement
+//! leader changes.
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
@@ -86,7 +86,8 @@ impl CancelDrain {
 }
 
 impl Progress {
-    /// "12 regions left (3 as leader, 4 being moved); about 20 s remaining".
+    /// Describes the remaining work, as in "12 regions left (3 as leader, 4 being moved); about 20
+    /// s remaining".
     fn left(&self) -> String {
         if self.regions == 0 {
             return "no regions left; it leaves the cluster within seconds".to_owned();

@@ -1,4 +1,5 @@
-//! `store evict-leader | cancel-evict-leader`: a store leads nothing, or may lead again.
+//! `store evict-leader | cancel-evict-leader`: moves all leaders off a store, or allows it to lead
+//! regions again.
 
 use serde::Serialize;
 use tinykv_client::placement::Link;

@@ -1,4 +1,4 @@
-//! The lines of `examples.txt`, each in the help of its command.
+//! Adds each line of `examples.txt` to the help of its command.
 
 use clap::{Command, CommandFactory};
 
@@ -6,7 +6,7 @@ use super::Cli;
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
-/// The command line with its examples.
+/// Returns the command-line definition, with examples added to the help.
 pub(super) fn command() -> Command {
     super::help::grouped(Cli::command()).mut_subcommands(|command| with_examples(command, ""))
 }

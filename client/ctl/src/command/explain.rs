@@ -10,24 +10,24 @@ use crate::output::{self, Output, duration, size};
 pub(super) struct Explain {
     #[command(subcommand)]
     subject: Subject,
-    /// Number of the latest decisions to show
+    /// Number of recent decisions to show
     #[arg(long, value_name = "N", default_value_t = 5, global = true)]
     limit: u32,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Subject {
-    /// Show what a region needs, and the decisions and refusals about it
+    /// Show what a region needs, and the scheduler's decisions and refusals for it
     Region {
         /// Region id
         id: u64,
     },
-    /// Show how a store stands in the balance, and what it gave and took
+    /// Show how a store's load compares with the others, and the moves to and from it
     Store {
         /// Store id
         id: u64,
     },
-    /// Show why an operator began
+    /// Show why an operator was started
     Operator {
         /// Operator id
         id: u64,
@@ -36,7 +36,7 @@ enum Subject {
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum SchedulerCommand {
-    /// List the rules in the order of their importance, with their operators
+    /// List the rules in priority order, with their operator counts
     List,
 }
 
@@ -153,7 +153,7 @@ pub(super) fn print(decision: &Decision) {
     }
 }
 
-/// "12 -> 11", or "12".
+/// Formats a change as "12 -> 11", or as "12" if the value is unchanged.
 pub(super) fn change(before: u32, after: u32) -> String {
     if before == after {
         before.to_string()

@@ -1,12 +1,12 @@
-//! `export`: the records of a range in key order, to a file or standard output.
+//! `export`: writes the records of a range, in key order, to a file or standard output.
 //!
-//! Memory holds one page of the scan, whatever the range. Each page is a snapshot of its region,
-//! not the range as a whole: what is written meanwhile may be in it or not. Every key that stays
-//! is there exactly once. What comes out goes into `import` as it is and comes out of it again
-//! byte for byte, with the moment it expires.
+//! Only one page of the scan is held in memory, regardless of the size of the range. Each page is a
+//! snapshot of its region, but the export as a whole is not a snapshot: it may or may not include
+//! concurrent writes. Every key that exists throughout the export appears exactly once. `import`
+//! reads the output unchanged and restores each record byte for byte, with its expiry time.
 //!
-//! With `--txn` the records are the transactional keys, all read at one timestamp (`live`). With
-//! `--data-dir` the records are those of a store that does not run (`stopped`).
+//! With `--txn`, the transactional keys are exported, all read at one timestamp (`live`). With
+//! `--data-dir`, the records are read from a stopped store (`stopped`).
 
 mod live;
 mod sink;
@@ -24,7 +24,7 @@ use super::{Failure, Global, data};
 use crate::output::{self, Output};
 use crate::records::{Encoder, FileFormat, Moment, RecordFormat, Writer};
 
-/// Bytes collected before they are written.
+/// Number of bytes to buffer before each write.
 const WRITE_BYTES: usize = 256 << 10;
 
 const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
@@ -37,7 +37,7 @@ a snapshot of the whole range: each page of up to 1,024 records is a snapshot of
 --txn is a snapshot. Keys of the other kind are left out, and the export says so.
 
 A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
-a cell that a spreadsheet would take for a formula gets a leading apostrophe, which import removes.
+a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes.
 
 --data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
 skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
@@ -51,10 +51,11 @@ pub(crate) struct Export {
     /// Overwrite an existing file
     #[arg(long, requires = "file")]
     yes: bool,
-    /// Format of the records [default: by the file's name (.jsonl, .json, .csv), else tsv]
+    /// Format of the records [default: from the file extension (.jsonl, .json, .csv), otherwise
+    /// tsv]
     #[arg(long, value_enum, value_name = "FORMAT")]
     records: Option<RecordFormat>,
-    /// Write CSV cells unchanged, even if a spreadsheet would take them for formulas
+    /// Write CSV cells unchanged, even if a spreadsheet would interpret them as formulas
     #[arg(long)]
     no_formula_guard: bool,
     #[command(flatten)]
@@ -72,7 +73,7 @@ struct Exported {
     /// The number of CSV cells that got a leading apostrophe.
     #[serde(skip_serializing_if = "is_zero")]
     guarded_cells: u64,
-    /// Descriptions of the data that the file does not hold.
+    /// Descriptions of the data that was not exported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
 }
@@ -82,7 +83,7 @@ fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
 }
 
 impl Exported {
-    /// Prints how the file differs from the stored data.
+    /// Prints a warning for each way in which the file differs from the stored data.
     fn warn(&self) {
         if self.guarded_cells > 0 {
             output::note(&format!(
@@ -120,7 +121,7 @@ impl Export {
         let took = progress.finish();
         let exported = match written {
             Ok(exported) => exported,
-            // The reader has seen enough (`| head`).
+            // The reader closed the pipe, as `head` does.
             Err(CopyError::Write(error)) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
             Err(CopyError::Write(error)) => return Err(named(error)),
             Err(CopyError::Read(failure)) => return Err(failure),
@@ -139,7 +140,7 @@ impl Export {
 }
 
 enum CopyError {
-    /// The records cannot be had, or not be written in this format.
+    /// The records could not be read, or cannot be represented in the output format.
     Read(Failure),
     Write(io::Error),
 }
@@ -150,7 +151,7 @@ impl CopyError {
     }
 }
 
-/// Records on their way, written many at a time.
+/// A buffer that encodes records and writes them in batches.
 struct Batches<'a> {
     writer: Writer,
     output: Encoder<Sink>,

@@ -1,18 +1,18 @@
-//! How a command fails: which exit code, and one sentence.
+//! Command failures, each with an exit code and a message.
 
 use std::fmt;
 
 use tinykv_client::placement::CallError;
 use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
 
-/// Why a command did not do what it was asked.
+/// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Refused, wrong, or it cannot be: exit code 1.
+    /// The request was rejected, invalid or impossible. Exit code 1.
     Refused(String),
-    /// Said already, by what was printed: exit code 1.
+    /// The command's output already describes the failure. Exit code 1.
     Quiet,
-    /// No answer came: exit code 2.
+    /// The cluster did not respond. Exit code 2.
     Unreachable(String),
 }
 
@@ -24,7 +24,7 @@ impl Failure {
         }
     }
 
-    /// With one more sentence.
+    /// Appends a line to the message.
     pub(crate) fn and(self, sentence: &str) -> Failure {
         match self {
             Failure::Refused(first) => Failure::Refused(format!("{first}\n{sentence}")),
@@ -33,7 +33,7 @@ impl Failure {
         }
     }
 
-    /// A call that failed: in the end the cluster may be unreachable, or it refuses.
+    /// Converts the error of a failed call into `Unreachable` or `Refused`.
     fn of_call(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
         match is_unreachable {
             true => Failure::Unreachable(error.to_string()),

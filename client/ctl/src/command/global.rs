@@ -1,4 +1,4 @@
-//! The flags of every command.
+//! The flags shared by all commands.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use crate::output::{self, Output};
 use crate::profile::ProfileArgs;
 use crate::text::Format;
 
-/// How long a call may take by default.
+/// Default timeout of a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of every command.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Global {
-    /// Placement members, host:port, separated by commas [default: the profile's, or else 127.0.0.1:2379]
+    /// Comma-separated host:port addresses of placement members [default: from the profile,
+    /// otherwise 127.0.0.1:2379]
     #[arg(
         short = 'u',
         long = "placement",
@@ -28,12 +29,12 @@ pub(crate) struct Global {
     )]
     #[arg(help_heading = "Global options")]
     pub(crate) placement: Vec<String>,
-    /// Output format [default: table on a terminal, json in a pipe; commands about keys, such as get
-    /// and scan, print plain text in both]
+    /// Output format [default: table on a terminal, json in a pipe; data commands, such as get and
+    /// scan, print plain text in both cases]
     #[arg(short, long, value_enum, global = true)]
     #[arg(help_heading = "Global options")]
     pub(super) output: Option<Output>,
-    /// How keys are given, and how keys and values are printed
+    /// Encoding of key arguments, and of printed keys and values
     #[arg(long, value_enum, default_value_t, global = true)]
     #[arg(help_heading = "Global options")]
     pub(crate) format: Format,
@@ -45,7 +46,7 @@ pub(crate) struct Global {
     pub(super) security: ProfileArgs,
     #[arg(skip)]
     pub(crate) credentials: Credentials,
-    /// The flags with which a suggested command gets the same identity, each after a space.
+    /// The flags that give a suggested command the same identity, each preceded by a space.
     #[arg(skip)]
     pub(crate) identity_flags: String,
 }
@@ -55,7 +56,7 @@ impl Global {
         Output::or_by_terminal(self.output)
     }
 
-    /// Prints the outcome of a command: as JSON, or in a sentence.
+    /// Prints the outcome of a command as JSON or as a sentence, depending on the output format.
     pub(crate) fn show(&self, outcome: &impl serde::Serialize, sentence: &str) {
         match self.output() {
             Output::Json => output::json(outcome),
@@ -63,8 +64,8 @@ impl Global {
         }
     }
 
-    /// Prints what a command about data tells: as JSON only if that is asked for, as what scripts
-    /// read from a pipe is the bare answer.
+    /// Prints the result of a data command. Uses JSON only on explicit request, because scripts
+    /// expect the bare result from a pipe.
     pub(crate) fn answer(&self, json: &serde_json::Value, text: &str) {
         match self.wants_json() {
             true => output::json(json),
@@ -72,17 +73,17 @@ impl Global {
         }
     }
 
-    /// Whether JSON is asked for, and not only the default of a pipe.
+    /// Returns whether JSON was requested explicitly, rather than being the default for a pipe.
     pub(crate) fn wants_json(&self) -> bool {
         self.output == Some(Output::Json)
     }
 
-    /// How long a call may take.
+    /// Returns the timeout of a call.
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout.unwrap_or(CALL_TIMEOUT)
     }
 
-    /// The link to the placement driver.
+    /// Creates a link to the placement driver.
     pub(crate) fn link(&self) -> Link {
         Link::new_with(
             &self.placement,
@@ -97,13 +98,13 @@ impl Global {
             .credentials(self.credentials.clone())
     }
 
-    /// Reads a key as it was typed.
+    /// Parses a key argument according to `--format`.
     pub(crate) fn key(&self, text: &str) -> Result<Bytes, Failure> {
         let key = self.format.parse(text).map_err(Failure::Refused)?;
         Ok(Bytes::from(key))
     }
 
-    /// Reads several, in this order.
+    /// Parses several key arguments, preserving their order.
     pub(crate) fn keys(&self, texts: &[String]) -> Result<Vec<Bytes>, Failure> {
         texts.iter().map(|text| self.key(text)).collect()
     }

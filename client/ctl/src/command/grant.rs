@@ -1,4 +1,4 @@
-//! Grants as they are typed and printed.
+//! Parsing and printing of grants.
 
 use serde::Serialize;
 use tinykv_access::{Grant, Level, Scope};
@@ -8,16 +8,16 @@ use super::{Failure, Global};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct GrantArgs {
-    /// Level of the grant; each includes those before it
+    /// Level of the grant; each level includes the lower ones
     #[arg(value_enum)]
     level: Option<LevelArg>,
-    /// On the keys that begin with this
+    /// Apply to the keys with this prefix
     #[arg(long, value_name = "PREFIX", requires = "level")]
     prefix: Option<String>,
-    /// On the keys of this keyspace; with --prefix, on a part of them
+    /// Apply to the keys of this keyspace; combine with --prefix for a subset
     #[arg(long, value_name = "NAME", requires = "level")]
     keyspace: Option<String>,
-    /// On all keys; with admin, on the cluster itself
+    /// Apply to all keys; with admin, also to the cluster itself
     #[arg(long, requires = "level", conflicts_with_all = ["prefix", "keyspace"])]
     cluster: bool,
 }
@@ -29,7 +29,7 @@ enum LevelArg {
     Admin,
 }
 
-/// A grant in a list. Without a keyspace and a prefix it is one on the cluster.
+/// A grant as printed in a list. A grant with neither keyspace nor prefix applies to the cluster.
 #[derive(Serialize)]
 pub(super) struct Printed {
     level: Level,
@@ -40,7 +40,7 @@ pub(super) struct Printed {
 }
 
 impl GrantArgs {
-    /// The grant, if a level is given.
+    /// Returns the grant that the arguments describe, or `None` if no level was given.
     pub(super) async fn grant(&self, global: &Global) -> Result<Option<Grant>, Failure> {
         let level = match self.level {
             None => return Ok(None),
@@ -86,7 +86,7 @@ impl Printed {
         grants.iter().map(printed).collect()
     }
 
-    /// The cell of a table.
+    /// Formats grants as one table cell.
     pub(super) fn cell(grants: &[Printed]) -> String {
         grants
             .iter()

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Command;
 use clap::error::ContextKind;
 
-/// Headings, and the commands below each.
+/// Headings of the help, each with its commands.
 const GROUPS: [(&str, &str); 7] = [
     (
         "Getting started",
@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Security", "cert user role auth"),
 ];
 
-/// Words of `etcdctl` and `redis-cli`, and what to type instead.
+/// Commands and flags of `etcdctl` and `redis-cli`, each with its `tinykv-ctl` equivalent.
 const HINTS: [(&str, &str); 9] = [
     (
         "--endpoints",
@@ -47,7 +47,7 @@ const HINTS: [(&str, &str); 9] = [
     ("dbsize", "`tinykv-ctl count`"),
 ];
 
-/// Replaces the flat list of commands in the help by groups.
+/// Replaces the flat list of commands in the help with a grouped one.
 pub(super) fn grouped(command: Command) -> Command {
     let style = *command.get_styles().get_header();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
@@ -69,7 +69,7 @@ pub(super) fn grouped(command: Command) -> Command {
     command.help_template(template)
 }
 
-/// Returns a hint for a command line that was refused because of a word of another tool.
+/// Returns a hint if the command line was rejected for using another tool's command or flag.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     let kinds = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg];
     let word = kinds

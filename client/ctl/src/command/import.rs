@@ -1,16 +1,17 @@
-//! `import`: records from a file or standard input, written in batches, several at once.
+//! `import`: writes records from a file or standard input in concurrent batches.
 //!
-//! The parts: a thread reads records into batches ([`read`]), a window says which batches may be
-//! under way together so that the last record of a key wins ([`window`]), each batch's answers are
-//! kept account of ([`fate`]), and so is how much of the input is written without a gap ([`done`]).
-//! This file moves batches between them. A file is read to its end first ([`check`]).
+//! A thread reads records into batches ([`read`]). A window decides which batches may be in flight
+//! together, so that the last record of a key wins ([`window`]). Two modules track the outcome of
+//! each batch ([`fate`]) and the prefix of the input that is fully written ([`done`]). This module
+//! moves batches between them. A file is validated completely before the first write ([`check`]).
 //!
-//! A record that is refused ends the import: nothing more is read, what is under way is waited
-//! for, and the records written, undetermined and not written are told. A record whose fate is
-//! unknown does not end it. With `--resend` it is sent again, with its own value, while its key is
-//! still kept from later batches; this is the only place where anything does so. Undetermined is
-//! told of records, not of keys: a later record of the key may have been written since, but as
-//! the earlier write may still arrive, it is not certain that the later one stays.
+//! A rejected record stops the import: the command stops reading, waits for the batches in flight,
+//! and reports the written, undetermined and unwritten records. An undetermined record, whose write
+//! may or may not have been applied, does not stop the import. With `--resend`, such a record is
+//! sent again with the same value while later batches with its key are still held back. No other
+//! code resends undetermined writes. The report counts undetermined records rather than keys: even
+//! if a later record of the same key was written, the earlier write may still arrive and overwrite
+//! it.
 
 mod check;
 mod choices;
@@ -43,7 +44,7 @@ use crate::output::{self, Output};
 use crate::records::{Moment, Record};
 use crate::signals::Signals;
 
-/// Runs of undetermined lines that are printed.
+/// Maximum number of ranges of undetermined lines to print.
 const RUNS_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
@@ -55,7 +56,7 @@ An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when 
 Files compressed with gzip or zstd are decompressed.
 
 A file is checked first, and nothing is written if it has an error. A pipe is written as it is read, \
-up to the first error. If a key occurs several times, its last record counts.")]
+up to the first error. If a key occurs several times, its last record wins.")]
 pub(crate) struct Import {
     /// File to read; - for standard input [default: -]
     #[arg(value_name = "FILE")]
@@ -63,7 +64,7 @@ pub(crate) struct Import {
     /// Write nothing; show what would be written and all errors
     #[arg(long)]
     check: bool,
-    /// Skip this many records at the beginning; an interrupted import prints the number
+    /// Number of leading records to skip; an interrupted import prints the number to resume from
     #[arg(
         long,
         value_name = "RECORDS",
@@ -71,11 +72,11 @@ pub(crate) struct Import {
         hide_default_value = true
     )]
     skip: u64,
-    /// Number of batches written at the same time
+    /// Number of batches to write concurrently
     #[arg(long, value_name = "N", default_value = "4", value_parser = clap::value_parser!(u8).range(1..=64))]
     concurrency: u8,
-    /// Send undetermined records again (the connection was lost before the answer); without this
-    /// flag, they are counted and their lines printed
+    /// Resend undetermined records (the connection was lost before the response); by default they
+    /// are only counted, and their line numbers printed
     #[arg(long)]
     resend: bool,
     #[command(flatten)]
@@ -162,7 +163,7 @@ fn warn(warnings: &[String]) {
     }
 }
 
-/// An import under way.
+/// The state of a running import.
 struct Running {
     target: Target,
     warnings: Vec<String>,
@@ -170,13 +171,13 @@ struct Running {
     window: Window,
     progress: Progress,
     account: Account,
-    /// Why no more is read.
+    /// The failure that stopped the import, if any.
     end: Option<Failure>,
 }
 
 impl Running {
-    /// Reads and writes to the end of the input, or until something ends it; returns when nothing
-    /// is under way any more.
+    /// Reads and writes batches until the input ends or the import is stopped. Returns once no
+    /// batch is in flight.
     async fn drive(&mut self, mut batches: mpsc::Receiver<Told>, mut signals: Signals) {
         let mut under_way = FuturesUnordered::new();
         let mut next: Option<Batch> = None;
@@ -229,30 +230,31 @@ impl Running {
         }
     }
 
-    /// The first reason is printed.
+    /// Stops the import. Only the first failure is kept and printed.
     fn end_with(&mut self, failure: Failure) {
         self.end.get_or_insert(failure);
     }
 }
 
-/// What became of all records so far.
+/// The outcome of all records so far.
 #[derive(Debug, Default)]
 struct Account {
     written: Moved,
     undetermined: u64,
     not_written: u64,
-    /// Records sent again, each time counted.
+    /// Number of resent records, counting every resend.
     resent: u64,
-    /// Records that had expired before they could be written.
+    /// Number of records that expired before they could be written.
     expired: u64,
-    /// Records at the beginning of the input that are written.
+    /// The prefix of the input that is fully written.
     done: Done,
-    /// First and last line of runs of undetermined records; at most [`RUNS_MAX`].
+    /// The first and last line of each range of undetermined records, for up to [`RUNS_MAX`]
+    /// ranges.
     runs: Vec<(u64, u64)>,
     doubt: Option<String>,
 }
 
-/// The account as it is printed.
+/// The JSON summary of an import.
 #[derive(Serialize)]
 struct Summary {
     #[serde(flatten)]
@@ -261,7 +263,7 @@ struct Summary {
     not_written: u64,
     resent: u64,
     expired: u64,
-    /// What `--skip` is given to go on from here.
+    /// The value of `--skip` that resumes this import.
     next_skip: u64,
     seconds: f64,
 }
@@ -312,7 +314,7 @@ impl Account {
         }
     }
 
-    /// Exit code 2 when an answer got lost.
+    /// Fails with exit code 2 if any record is undetermined.
     fn verdict(&self) -> Result<(), Failure> {
         if self.undetermined == 0 {
             return Ok(());
@@ -325,7 +327,7 @@ impl Account {
         )))
     }
 
-    /// "; 2000 records were written; to go on behind them, give --skip 2000".
+    /// Describes how many records were written and which `--skip` value resumes the import.
     fn what_is_left(&self) -> String {
         let written = records(self.written.records);
         let were = if self.written.records == 1 {
@@ -336,12 +338,12 @@ impl Account {
         match self.done.records() {
             0 => format!("{written} {were} written"),
             done => format!(
-                "{written} {were} written; to go on where it stopped, repeat it with --skip {done}"
+                "{written} {were} written; to resume, run the command again with --skip {done}"
             ),
         }
     }
 
-    /// "1025 records (lines 1-1024, 2000)".
+    /// Describes the undetermined records, as in "1025 records (lines 1-1024, 2000)".
     fn undetermined_lines(&self) -> String {
         let mut runs = self.runs.clone();
         runs.sort_unstable();

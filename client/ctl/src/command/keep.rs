@@ -12,19 +12,20 @@ use super::{Failure, Global};
 /// Flags of `region keep`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Keys of one region can be changed as one, by MULTI and EXEC of Redis's clients for example. Splits go \
-around a kept prefix, however large its region grows; regions that part it already stay as they are \
-until they are merged. Keys with the same tag in braces, like user:{42}:name, stay together without this.")]
+Keys in one region can be changed atomically, for example with Redis's MULTI and EXEC. A region is \
+never split within a kept prefix, however large it grows. If the prefix already spans several regions, \
+they remain until they are merged. Keys with the same tag in braces, such as user:{42}:name, stay \
+together without this command.")]
 pub(crate) struct Keep {
-    /// The prefix, as `--format` says [default: only list the prefixes]
+    /// Key prefix, in the format of --format [default: list the kept prefixes]
     #[arg(value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Let splits part the prefix again
+    /// Allow splits within the prefix again
     #[arg(long, requires = "prefix")]
     end: bool,
 }
 
-/// A kept prefix.
+/// A prefix whose keys are kept in one region.
 #[derive(Clone, Debug, Serialize)]
 struct Kept {
     prefix: String,
@@ -60,7 +61,7 @@ impl Keep {
         let answer = global.link().call_until_answered(request).await?;
         let kept: Vec<Kept> = answer.prefixes.into_iter().map(Kept::from).collect();
         if global.output() == Output::Table && kept.is_empty() {
-            output::line("splits may part all prefixes");
+            output::line("no prefixes are kept together");
             return Ok(());
         }
         let header = ["prefix", "regions"];
@@ -73,7 +74,7 @@ impl Keep {
             && let Some(Kept { prefix, region_ids }) = parted
         {
             output::note(&format!(
-                "the keys of `{prefix}` lie in {} regions: merge them with `tinykv-ctl region merge {} \
+                "the keys of `{prefix}` span {} regions: merge them with `tinykv-ctl region merge {} \
                  {}` and so on",
                 region_ids.len(),
                 region_ids[0],

@@ -1,4 +1,4 @@
-//! `store label`: where a store stands.
+//! `store label`: shows or sets a store's location labels.
 
 use serde::Serialize;
 use tinykv_proto::metapb::StoreLabel;

@@ -1,4 +1,4 @@
-//! `ttl expire persist`: how long keys live.
+//! `ttl expire persist`: shows, sets and removes a key's time to live.
 
 use std::time::Duration;
 

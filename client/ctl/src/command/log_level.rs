@@ -1,4 +1,4 @@
-//! `log-level`.
+//! `log-level`: shows or changes the log level of running processes.
 
 use futures::future::join_all;
 use serde::Serialize;
@@ -9,7 +9,8 @@ use crate::{output, processes};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LogLevel {
-    /// The level until the next start; debug logs every call [default: show the levels]
+    /// Log level to use until the process restarts; debug logs every call [default: show the
+    /// current levels]
     #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
     level: Option<String>,
     /// Only this store

@@ -1,4 +1,4 @@
-//! `member list`, and those that change it.
+//! `member`: defines the subcommands and implements `member list`.
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -52,12 +52,12 @@ pub(super) fn print(output: Output, members: &[Member]) {
     });
 }
 
-/// A member of the list.
+/// A row of `member list`.
 #[derive(Serialize)]
 struct Listed {
     #[serde(flatten)]
     seat: Seat,
-    /// `up` or `down`; none of those that are not there yet.
+    /// `up` or `down`, or `None` for a member that has not joined yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<&'static str>,
 }

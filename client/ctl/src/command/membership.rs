@@ -1,4 +1,4 @@
-//! `member add | remove`: the placement driver grows and shrinks while it works.
+//! `member add | remove`: adds and removes placement members without downtime.
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
@@ -14,17 +14,17 @@ use super::{Failure, Global};
 /// Flags of `member add`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-The member is added by name and address first; then its process is started, with an empty data \
-directory and --join. It votes once it has the whole log. Three members survive the loss of one, five \
-of two; an even number survives no more than the odd one below it.")]
+First add the member by name and address, then start its process with an empty data directory and \
+--join. It becomes a voter once it has the whole log. Three members tolerate one failure and five \
+tolerate two; an even number tolerates no more failures than the odd number below it.")]
 pub(crate) struct Add {
-    /// Its name
+    /// Name of the new member
     #[arg(value_name = "NAME")]
     name: String,
-    /// Where clients, stores and the other members will reach it
+    /// Address at which clients, stores and the other members will reach it
     #[arg(value_name = "HOST:PORT")]
     address: String,
-    /// Wait until it votes; --timeout says how long
+    /// Wait until the member is a voter, up to --timeout
     #[arg(long)]
     wait: bool,
 }
@@ -32,10 +32,10 @@ pub(crate) struct Add {
 /// Flags of `member remove`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Remove {
-    /// Its name or its id
+    /// Member name or id
     #[arg(value_name = "MEMBER")]
     member: String,
-    /// Wait until it does not count any more; --timeout says how long
+    /// Wait until the member has left the Raft group, up to --timeout
     #[arg(long)]
     wait: bool,
 }
@@ -43,28 +43,28 @@ pub(crate) struct Remove {
 /// The subcommands of `member leader`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Leader {
-    /// Have another member lead
+    /// Transfer leadership to another member
     Transfer {
-        /// Its name or its id
+        /// Name or id of the new leader
         member: String,
     },
 }
 
-/// What a member is.
+/// A member's state in the placement driver's Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Standing {
-    /// It was added, and its process has not come.
+    /// The member was added, but its process has not joined yet.
     Invited,
-    /// It gets the log.
+    /// The member is catching up on the log.
     Joining,
-    /// It votes.
+    /// The member is a voter.
     Voting,
-    /// It was removed, and counts until the others have agreed.
+    /// The member was removed, but counts toward the quorum until the removal is committed.
     Leaving,
 }
 
-/// A member and what it is to the group.
+/// A placement member and its role in the Raft group.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Seat {
     pub(super) id: u64,
@@ -81,11 +81,11 @@ impl Add {
             name: self.name.clone(),
             url: format!("http://{}", self.address),
         };
-        // To add once more what was added and has not come changes nothing.
+        // Safe to retry: adding a member that is already invited changes nothing.
         let seats = change(&link, Some(Change::Add(new))).await?;
         let others = seats.iter().filter(|it| it.standing == Standing::Voting);
         let contacts: Vec<&str> = others.map(|it| it.address.as_str()).collect();
-        // The next command is printed also with --wait.
+        // Print the start command before waiting, because `--wait` needs the new process too.
         output::note(&format!(
             "start it with: tinykv-placement --name {} --addr {} --data-dir DIR --join {}",
             self.name,
@@ -117,9 +117,9 @@ impl Add {
         {
             Some(Standing::Voting) => Stage::Done,
             Some(Standing::Invited) => {
-                Stage::UnderWay(vec![format!("the process of {name} has not come yet")])
+                Stage::UnderWay(vec![format!("the process of {name} has not joined yet")])
             }
-            Some(Standing::Joining) => Stage::UnderWay(vec![format!("{name} gets the log")]),
+            Some(Standing::Joining) => Stage::UnderWay(vec![format!("{name} is catching up")]),
             Some(Standing::Leaving) | None => Stage::CalledOff(format!("{name} was removed")),
         }
     }
@@ -129,11 +129,11 @@ impl Remove {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let link = global.link();
         let seat = &find(&link, &self.member).await?;
-        // Removing a removed member changes nothing.
+        // Safe to retry: removing a removed member changes nothing.
         let mut seats = change(&link, Some(Change::Remove(seat.id))).await?;
         let name = seat_name(seat);
         if self.wait {
-            let not_yet = format!("{name} still counts");
+            let not_yet = format!("{name} has not left");
             let id = seat.id;
             let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == id) {
                 true => Stage::UnderWay(vec![format!("{name} is leaving")]),
@@ -158,7 +158,7 @@ impl Leader {
         let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == seat.id && it.leader) {
             true => Stage::Done,
             false if began.elapsed() > global.call_timeout() => {
-                Stage::CalledOff(format!("{name} does not take over: see `member list`"))
+                Stage::CalledOff(format!("{name} did not become leader: see `member list`"))
             }
             false => Stage::UnderWay(Vec::new()),
         };
@@ -203,7 +203,7 @@ fn show(output: Output, seat: Option<&Seat>) {
     }
 }
 
-/// All members, after a change if one is asked for.
+/// Applies `change`, if any, and returns all members.
 pub(super) async fn change(link: &Link, change: Option<Change>) -> Result<Vec<Seat>, Failure> {
     let request = ChangeMembersRequest {
         header: None,

@@ -1,4 +1,4 @@
-//! The command line: what can be typed, and where it goes.
+//! Command-line parsing, and dispatch to the subcommands.
 
 mod aliases;
 mod auth;
@@ -81,14 +81,15 @@ enum Command {
     Playground(PlaygroundArgs),
     /// Show the state of the cluster; exit code 1 if something is wrong
     Status,
-    /// Check clocks, disks, descriptors, majorities, versions and open ports; exit code 1 on a warning
+    /// Check clocks, disks, file descriptors, majorities, versions and open ports; exit code 1 on a
+    /// warning
     Doctor,
-    /// Show the scheduler's reasons: rules, inputs, scores and the stores that lost
+    /// Explain the scheduler's decisions: rules, inputs, scores and rejected stores
     Explain(explain::Explain),
     /// Show what the scheduler would move after a change; nothing is changed
     #[command(subcommand)]
     Simulate(simulate::SimulateCommand),
-    /// Show the last events of a region on each store
+    /// Show a region's recent events on each store
     #[command(subcommand)]
     Timeline(timeline::TimelineCommand),
     /// Write a key
@@ -100,7 +101,7 @@ enum Command {
     Del(data::Del),
     /// Print keys and values in order
     Scan(data::Scan),
-    /// Print the writes to keys as they happen
+    /// Print writes to keys as they happen
     Watch(watch::Watch),
     /// Count keys
     Count(data::Count),
@@ -118,25 +119,25 @@ enum Command {
     Expire(lifetime::Expire),
     /// Remove a key's time to live
     Persist(lifetime::Persist),
-    /// Read and write keys in transactions, which have keys of their own
+    /// Read and write transactional keys, which are separate from raw keys
     Txn(txn::Txn),
     /// Write records from a file or standard input: TSV, CSV or JSON
     Import(import::Import),
     /// Write records to a file or standard output, in the formats that import reads
     Export(export::Export),
-    /// Make, list, verify and schedule backups
+    /// Create, list, verify and schedule backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Write the keys of a backup into the running cluster
+    /// Restore the keys of a backup into the running cluster
     Restore(restore::RestoreCommand),
-    /// Run a second cluster on the same machines, from hard links to this one's tables
+    /// Run a copy of the cluster on the same machines, using hard links to its table files
     #[command(subcommand)]
     Clone(clone::CloneCommand),
-    /// Measure how fast the cluster is
+    /// Measure the cluster's throughput and latency
     Bench(Bench),
-    /// Run a workload on keys of its own, and check that its history is linearizable
+    /// Run a workload on dedicated keys, and check that its history is linearizable
     Verify(verify::Verify),
-    /// Recover regions that lost a majority of their replicas permanently
+    /// Recover regions that have permanently lost a majority of their replicas
     Recover(recover::Recover),
     /// Show, split, merge and move regions
     #[command(subcommand)]
@@ -155,12 +156,12 @@ enum Command {
     /// Show, drain and label stores
     #[command(subcommand)]
     Store(store::StoreCommand),
-    /// Show and change settings of the cluster
+    /// Show and change cluster settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Show or change the log level of running processes
     LogLevel(log_level::LogLevel),
-    /// Make a certificate authority, and certificates for processes and users
+    /// Create a certificate authority, and issue certificates for processes and users
     Cert(cert::Cert),
     /// Manage users, their passwords and their grants
     #[command(subcommand)]
@@ -171,7 +172,7 @@ enum Command {
     /// Turn the enforcement of grants on or off
     #[command(subcommand)]
     Auth(auth::AuthCommand),
-    /// Save the addresses of a cluster and your identity in it
+    /// Save a cluster's addresses and your credentials for it
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
     /// Print a completion script for bash, zsh or fish
@@ -179,7 +180,7 @@ enum Command {
 }
 
 impl Cli {
-    /// Reads a command line. One that is none of ours may be one of PD's.
+    /// Parses a command line. If that fails, tries to translate it as a PD-style command.
     pub(crate) fn read(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         let parse = |arguments: &[OsString]| {
             Cli::from_arg_matches(&examples::command().try_get_matches_from(arguments)?)
@@ -191,7 +192,7 @@ impl Cli {
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Failure> {
-        // These have to work when the profile's certificate has expired.
+        // These commands must work even if the profile's certificate has expired.
         let is_local = matches!(
             self.command,
             Command::Playground(_)

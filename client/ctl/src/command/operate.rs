@@ -1,8 +1,10 @@
-//! `region split | merge | transfer-leader | add-peer | remove-peer | move`: orders to the placement driver.
+//! `region split | merge | transfer-leader | add-peer | remove-peer | move`: requests region
+//! changes from the placement driver.
 //!
-//! An order becomes an operator there, with steps. Without `--wait` the command ends once it is
-//! admitted; with it the steps are shown on standard error as they begin, and the last line says
-//! what is true then, or why it is not. What placement refuses is told in its own words.
+//! The placement driver turns each request into an operator with a list of steps. Without `--wait`,
+//! the command exits once the operator is admitted. With `--wait`, it prints each step to standard
+//! error as the step starts, and finally the resulting state or the reason for failure. Rejections
+//! from the placement driver are printed verbatim.
 
 use std::time::Duration;
 
@@ -23,10 +25,10 @@ use crate::status::{Operator, Region, overview_with_regions};
 use super::simulate::{Change, forecast};
 use super::{Failure, Global, operator};
 
-/// How often an operator is looked at.
+/// Polling interval for an operator's state.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Which region an order is for.
+/// The target region, selected by id or by key.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Which {
@@ -38,10 +40,10 @@ pub(crate) struct Which {
     key: Option<String>,
 }
 
-/// Whether to wait for the end, or not to begin.
+/// The `--wait` and `--dry-run` flags.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Waiting {
-    /// Wait until it is done and show the steps, up to --timeout
+    /// Wait until the operator finishes and show its steps, up to --timeout
     #[arg(long)]
     wait: bool,
     /// Only show the steps
@@ -55,7 +57,8 @@ pub(crate) struct Waiting {
 The region keeps its id and the keys below the first KEY. Without --region, the region that holds the \
 first KEY is split. With --region and without KEY, the region is split in the middle.")]
 pub(crate) struct Split {
-    /// First key of each new region, in ascending order, in the format of --format; each region that contains one is split by an operator of its own
+    /// First key of each new region, in ascending order, in the format of --format; each affected
+    /// region is split by a separate operator
     #[arg(value_name = "KEY", required_unless_present = "region")]
     keys: Vec<String>,
     /// Region to split
@@ -120,11 +123,11 @@ pub(crate) struct Move {
     waiting: Waiting,
 }
 
-/// What is printed when an order was waited for.
+/// The output of a command run with `--wait`.
 #[derive(Debug, Serialize)]
 struct Done<'a> {
     operator: &'a Operator,
-    /// The region as it is now; of a split all its parts.
+    /// The region's resulting state or, after a split, all resulting regions.
     regions: &'a [Region],
 }
 
@@ -142,7 +145,7 @@ impl Split {
             .collect::<Result<Vec<Bytes>, Failure>>()?;
         let groups = match self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
             true => by_region(global, &keys).await?,
-            // Placement explains what is wrong with the order.
+            // The placement driver rejects an invalid request with an explanation.
             false => vec![keys],
         };
         for keys in groups {
@@ -233,7 +236,7 @@ impl Which {
     }
 }
 
-/// Gives an order, and sees it through if that is wished.
+/// Submits an operator request and, with `--wait`, waits for the operator to finish.
 async fn give(
     global: &Global,
     request: AddOperatorRequest,
@@ -281,7 +284,7 @@ async fn give(
     Ok(())
 }
 
-/// Waits for the end of an operator and shows its steps as they begin.
+/// Waits for an operator to finish, printing each step as it starts.
 async fn see_through(
     link: &Link,
     begun: Operator,
@@ -307,7 +310,7 @@ async fn see_through(
         }
         if patience.is_some_and(|patience| began.elapsed() >= patience) {
             return Err(Failure::Unreachable(format!(
-                "operator {id} is not done after {:?}, at step {shown} of {}: {}; it goes on, see \
+                "operator {id} is not done after {:?}, at step {shown} of {}: {}; it continues, see \
                  `operator list`",
                 began.elapsed(),
                 operator.steps.len(),
@@ -331,14 +334,14 @@ async fn see_through(
                 .into_iter()
                 .next()
                 .ok_or_else(|| unknown("it is not listed"))?,
-            // A new leader of placement knows no operators of the old one.
+            // A new placement leader does not know the previous leader's operators.
             Err(Failure::Refused(sentence)) => return Err(unknown(&sentence)),
             Err(other) => return Err(other),
         };
     }
 }
 
-/// What is true now, one line.
+/// Returns a one-line description of the state after the operator finished.
 fn truth(ended: &Operator, action: &Option<Action>, regions: &[Region]) -> String {
     let id = ended.region_id;
     let Some(region) = regions.first() else {

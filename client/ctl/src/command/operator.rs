@@ -57,7 +57,7 @@ impl OperatorCommand {
     }
 }
 
-/// Operators as placement lists them.
+/// Fetches the matching operators from the placement driver.
 pub(super) async fn list(
     link: &Link,
     request: ListOperatorsRequest,
@@ -92,7 +92,8 @@ pub(super) fn print(output: Output, operators: &[Operator]) {
     });
 }
 
-/// "2 of 3: promote the learner on store 4"; nothing of an operator that has ended.
+/// Formats the current step, as in "2 of 3: promote the learner on store 4". Returns an empty
+/// string for a finished operator.
 fn step(operator: &Operator) -> String {
     if operator.state != "running" {
         return String::new();

@@ -9,7 +9,7 @@ use crate::profile::{self, DEFAULT, Profile};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ProfileCommand {
-    /// Save -u and the security flags, in a file that only you can read
+    /// Save -u and the security flags to a file that only you can read
     Save {
         /// Name of the profile
         #[arg(default_value = DEFAULT, value_parser = profile::name)]

@@ -1,5 +1,5 @@
-//! How far a long transfer is: a bar on standard error, or lines where that is no terminal, and the
-//! summary.
+//! Progress reporting for long transfers: a bar on standard error (periodic lines if that is not a
+//! terminal) and a final summary.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use crate::output;
 
-/// What a transfer has moved.
+/// The amount of data transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Moved {
     pub(crate) records: u64,
-    /// Of keys and values.
+    /// Total size of the keys and values.
     pub(crate) bytes: u64,
 }
 
@@ -23,7 +23,7 @@ impl Moved {
         self.bytes += (key.len() + value.len()) as u64;
     }
 
-    /// "63436 records, 61.2 MiB in 3.1 s (20463 a second)".
+    /// Formats a summary, as in "63436 records, 61.2 MiB in 3.1 s (20463 a second)".
     pub(crate) fn sentence(&self, took: Duration) -> String {
         let seconds = took.as_secs_f64();
         let rate = (self.records as f64 / seconds.max(0.001)) as u64;
@@ -35,7 +35,7 @@ impl Moved {
     }
 }
 
-/// "1 record", "2 records".
+/// Formats a record count, as in "1 record" or "2 records".
 pub(crate) fn records(count: u64) -> String {
     match count {
         1 => "1 record".to_owned(),
@@ -43,19 +43,19 @@ pub(crate) fn records(count: u64) -> String {
     }
 }
 
-/// How often a line is written where no bar can be drawn.
+/// Interval between progress lines when no bar can be drawn.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The bar; where standard error is no terminal, a line now and then.
+/// A progress bar, which falls back to periodic lines if standard error is not a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
-    /// When the last line was written.
+    /// The elapsed time at which the last line was printed.
     told: Cell<Duration>,
 }
 
 impl Progress {
-    /// With the bytes to go where they are known.
+    /// Creates a bar, or a spinner if the total size is unknown.
     pub(crate) fn new(bytes_total: Option<u64>) -> Progress {
         let (bar, template) = match bytes_total {
             Some(total) => (
@@ -75,7 +75,7 @@ impl Progress {
         }
     }
 
-    /// So many more bytes of the file, so many records in all.
+    /// Advances the position by `bytes` and sets the total record count to `records`.
     pub(crate) fn advance(&self, bytes: u64, records: u64) {
         self.bar.inc(bytes);
         self.bar.set_message(self::records(records));
@@ -91,13 +91,13 @@ impl Progress {
         }
     }
 
-    /// The same for a transfer that tells its position and its size.
+    /// Sets the absolute position, the total size and the record count.
     pub(crate) fn set(&self, (bytes, bytes_total): (u64, u64), records: u64) {
         self.bar.set_length(bytes_total);
         self.advance(bytes.saturating_sub(self.bar.position()), records);
     }
 
-    /// Takes the bar away; returns how long it took.
+    /// Clears the bar and returns the elapsed time.
     pub(crate) fn finish(&self) -> Duration {
         let took = self.bar.elapsed();
         self.bar.finish_and_clear();
@@ -105,7 +105,8 @@ impl Progress {
     }
 }
 
-/// "1.5 GiB of 10.0 GiB, 1500000 records, 25.0 MiB a second, 346 s to go".
+/// Formats a progress line, as in "1.5 GiB of 10.0 GiB, 1500000 records, 25.0 MiB a second, 346 s
+/// to go".
 fn line(bytes: u64, total: Option<u64>, records: u64, elapsed: Duration) -> String {
     let rate = bytes as f64 / elapsed.as_secs_f64().max(0.001);
     let records = self::records(records);

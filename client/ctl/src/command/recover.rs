@@ -1,4 +1,5 @@
-//! `recover`: regions that have lost a majority of their replicas go on with those that are left.
+//! `recover`: restarts regions that have lost a majority of their replicas from the surviving
+//! replicas.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -13,16 +14,16 @@ use crate::text::Format;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Stop all stores first, and name the data directory of every remaining store. All other stores are given \
-up permanently and must never be started again. Each region continues from the replica with the longest \
+Stop all stores first, and name the data directory of every remaining store. All other stores are \
+abandoned permanently and must never be started again. Each region continues from the replica with the longest \
 log. Its latest acknowledged writes are lost if only the lost replicas had them.
 
 The plan is shown before anything is changed. If the command is interrupted, run it again.")]
 pub(crate) struct Recover {
-    /// Data directory of a remaining store; name all of them
+    /// Data directory of a surviving store; repeat for each of them
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: Vec<PathBuf>,
-    /// Carry out the plan without confirmation
+    /// Execute the plan without asking for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -30,21 +31,21 @@ pub(crate) struct Recover {
 /// The output of the command.
 #[derive(Debug, Serialize)]
 struct Report {
-    /// Whether the plan was carried out.
+    /// Whether the plan was executed.
     recovered: bool,
     regions: Vec<Region>,
     blocked: Vec<Stuck>,
-    /// Regions that need nothing.
+    /// Number of regions that need no recovery.
     whole: usize,
 }
 
 #[derive(Debug, Serialize)]
 struct Region {
     id: u64,
-    /// Writes that were acknowledged last may be missing from the first key to the end key.
+    /// Start of the key range in which the latest acknowledged writes may be missing.
     start_key: String,
     end_key: String,
-    /// The store whose replica continues, and its last log entry.
+    /// The store whose replica is kept. The next two fields identify its last log entry.
     store: u64,
     last_index: u64,
     last_term: u64,
@@ -75,7 +76,7 @@ impl Recover {
                 if output == Output::Json {
                     output::json(&report);
                 }
-                let sentence = "nothing was changed; give --yes to carry out this plan";
+                let sentence = "nothing was changed; give --yes to execute this plan";
                 return Err(Failure::Refused(sentence.to_owned()));
             }
             let done = plan.carry_out();
@@ -96,7 +97,7 @@ impl Recover {
     }
 }
 
-/// Whether the user types that this is to be done.
+/// Prompts for confirmation on a terminal, and returns whether the user typed `recover`.
 fn agreed() -> bool {
     if !io::stdin().is_terminal() {
         return false;

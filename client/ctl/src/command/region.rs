@@ -1,4 +1,4 @@
-//! `region list | show | find | hot`, and the orders of [`operate`].
+//! `region list | show | find | hot`, and dispatch to the commands in [`operate`].
 
 use clap::Subcommand;
 use tinykv_keys::Bounds;
@@ -39,13 +39,13 @@ pub(crate) enum RegionCommand {
     Move(operate::Move),
     /// Spread the peers and leaders of regions evenly over the stores
     Scatter(scatter::Scatter),
-    /// Keep the keys of a prefix in one region, or list the prefixes that are kept
+    /// Keep the keys with a prefix in one region, or list the kept prefixes
     Keep(keep::Keep),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {
-    /// First key, in the format of --format
+    /// Start key, in the format of --format
     #[arg(long, value_name = "KEY")]
     from: Option<String>,
     /// End key, exclusive
@@ -67,10 +67,10 @@ pub(crate) struct List {
 Load is measured in bytes, plus 256 bytes for each key. Stores report it every ten seconds or sooner; \
 the figures are averages over about half a minute.")]
 pub(crate) struct Hot {
-    /// Order by reads only
+    /// Sort by read load only
     #[arg(long, conflicts_with = "write")]
     read: bool,
-    /// Order by writes only
+    /// Sort by write load only
     #[arg(long)]
     write: bool,
     /// Maximum number of regions
@@ -139,7 +139,7 @@ impl List {
     }
 }
 
-/// What serving a key costs beside its bytes, as bytes; placement weighs likewise.
+/// The fixed cost of serving a key, expressed in bytes. The placement driver uses the same weight.
 const KEY_COST: u64 = 256;
 
 impl Hot {

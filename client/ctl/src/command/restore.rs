@@ -1,4 +1,4 @@
-//! `restore`: checks all files and counts what would be overwritten, and only then writes.
+//! `restore`: verifies all files and counts the keys it would overwrite before it writes anything.
 
 use serde_json::json;
 use tinykv_backup::{Cluster, Pass, Restore, manifest};
@@ -18,13 +18,14 @@ pub(super) struct RestoreCommand {
     /// Restore only the keys that begin with PREFIX
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Let the keys begin with this instead of --prefix
+    /// Replace --prefix with this prefix in the restored keys
     #[arg(long, value_name = "PREFIX")]
     to: Option<String>,
-    /// Overwrite keys that have other values in the cluster, or get them during the restore
+    /// Overwrite keys that have a different value in the cluster, including keys written during the
+    /// restore
     #[arg(long)]
     yes: bool,
-    /// Only check the files and count
+    /// Only verify the files and count the keys
     #[arg(long)]
     dry_run: bool,
 }
@@ -119,7 +120,7 @@ impl RestoreCommand {
     }
 }
 
-/// Takes a pass and shows its progress. Returns its seconds, too.
+/// Runs one pass with a progress bar. Returns its tally and its duration in seconds.
 pub(super) async fn pass(restore: &Restore<'_>, pass: Pass) -> Result<(Tally, f64), Failure> {
     let bar = Progress::new(Some(restore.files().iter().map(|file| file.bytes).sum()));
     let tally = restore

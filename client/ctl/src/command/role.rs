@@ -10,7 +10,7 @@ use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum RoleCommand {
-    /// Add a role, with a first grant if one is given
+    /// Add a role, optionally with an initial grant
     Add(RoleGrant),
     /// List the roles and their grants
     List,
@@ -19,9 +19,9 @@ pub(super) enum RoleCommand {
         /// Name of the role
         name: String,
     },
-    /// Give a role a grant
+    /// Add a grant to a role
     Grant(RoleGrant),
-    /// Take a grant from a role
+    /// Revoke a grant from a role
     Revoke(RoleGrant),
 }
 

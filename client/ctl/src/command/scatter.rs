@@ -1,4 +1,4 @@
-//! `region scatter`: regions are spread evenly over the stores, their peers and their leaders.
+//! `region scatter`: spreads the peers and leaders of regions evenly over the stores.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use super::{Failure, Global};
 pub(crate) struct Scatter {
     #[command(flatten)]
     which: Which,
-    /// Wait until they are spread and show the progress, up to --timeout
+    /// Wait until the regions are spread and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
 }
 
-/// Which regions.
+/// The regions to scatter.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Which {
@@ -37,7 +37,7 @@ struct Progress {
     left: u32,
     moving: u32,
     blocked_by: Vec<String>,
-    /// Placement has a new leader, which does not know of the scatter.
+    /// Whether the placement leader has changed. A new leader does not know about the scatter.
     #[serde(skip)]
     is_forgotten: bool,
 }

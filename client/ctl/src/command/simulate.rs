@@ -9,27 +9,28 @@ use tinykv_proto::placement::{LabelStoreRequest, Setting, SimulateRequest};
 use super::{Failure, Global, explain, label};
 use crate::output::{self, Output, count, duration, size};
 
-/// Thousands of moves take placement longer than other calls.
+/// Default timeout of a simulation. Simulating thousands of moves takes longer than an ordinary
+/// call.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum SimulateCommand {
-    /// An empty store joins
+    /// Simulate adding an empty store
     AddStore {
-        /// Its location labels
+        /// Location labels of the new store
         #[arg(long, value_name = "LEVEL=VALUE,…", value_delimiter = ',', value_parser = label::parse)]
         labels: Vec<(String, String)>,
     },
-    /// A store is drained
+    /// Simulate draining a store
     RemoveStore {
         /// Store id
         id: u64,
     },
-    /// A setting changes
+    /// Simulate changing a setting
     Set {
-        /// Name, as in `config show`
+        /// Name of the setting, as shown by `config show`
         name: String,
-        /// Value, as in `config show`
+        /// New value, in the format shown by `config show`
         value: String,
     },
 }

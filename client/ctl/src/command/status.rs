@@ -1,4 +1,4 @@
-//! `status`: the cluster on one screen.
+//! `status`: prints a one-screen summary of the cluster.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::status::{Overview, overview_with_probes};
 
 use super::{Failure, Global};
 
-/// Operators that fit on the screen.
+/// Maximum number of operators to list, so that the output fits on one screen.
 const OPERATORS_MAX: usize = 5;
 
-/// A disk that fills sooner is named.
+/// A disk that is projected to fill up within this time gets a note.
 const DISK_MS_MIN: u64 = 86_400_000;
 
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ pub(crate) enum StoreCommand {
     Drain(drain::Drain),
     /// Cancel the drain of a store
     CancelDrain(drain::CancelDrain),
-    /// Move all leaders off a store and keep them off until cancelled; its peers stay
+    /// Move all leaders off a store and keep them off until cancelled; its peers remain
     EvictLeader(evict::EvictLeader),
     /// Allow a store to lead regions again
     CancelEvictLeader(evict::CancelEvictLeader),
@@ -26,13 +26,13 @@ pub(crate) enum StoreCommand {
     Label(label::Label),
     /// Remove tombstone stores from the list; their ids are never reused
     RemoveTombstone {
-        /// The store [default: all tombstones]
+        /// Store id [default: all tombstones]
         #[arg(value_name = "STORE", value_parser = clap::value_parser!(u64).range(1..))]
         id: Option<u64>,
     },
 }
 
-/// Tombstones that were removed.
+/// The ids of the removed tombstone stores.
 #[derive(Clone, Debug, Serialize)]
 struct Removed {
     removed: Vec<u64>,

@@ -1,4 +1,5 @@
-//! `timeline`: the events of all stores, in one order. It goes by their ages, so wall clocks do not matter.
+//! `timeline`: merges the events of all stores into one list. Events are sorted by age, so clock
+//! skew between stores does not matter.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! `txn get | put | del | scan | locks | resolve | gc`: keys as transactions see them.
+//! `txn get | put | del | scan | locks | resolve | gc`: commands for transactional keys.
 
 mod gc;
 mod locks;
@@ -29,20 +29,20 @@ pub(crate) struct Txn {
 
 #[derive(Debug, Subcommand)]
 enum TxnCommand {
-    /// Read keys as of one moment
+    /// Read keys from one snapshot
     Get(Get),
     /// Write keys in one transaction
     Put(Put),
     /// Delete keys in one transaction
     #[command(visible_alias = "delete")]
     Del(Del),
-    /// Print keys and values in order, as of one moment
+    /// Print keys and values in order, from one snapshot
     Scan(Scan),
-    /// List locks of transactions
+    /// List the locks held by transactions
     Locks(locks::Locks),
-    /// Remove the locks that dead clients have left
+    /// Remove locks left behind by dead clients
     Resolve(locks::Resolve),
-    /// Show how far back keys can be read, or keep a moment readable
+    /// Show how far back keys can be read, or protect a timestamp from garbage collection
     Gc(gc::Gc),
 }
 
@@ -65,13 +65,13 @@ impl Txn {
     }
 }
 
-/// The moment that is read.
+/// The flags that select the snapshot to read.
 #[derive(Debug, clap::Args)]
 struct Moment {
-    /// Read the keys as they were at this timestamp, such as that of a commit
+    /// Read the keys as of this timestamp, such as a commit timestamp
     #[arg(long, value_name = "TIMESTAMP")]
     at: Option<u64>,
-    /// Read the keys as they were so long ago, like 30s or 5m
+    /// Read the keys as they were TIME ago, such as 30s or 5m
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "at")]
     ago: Option<Duration>,
 }
@@ -115,7 +115,7 @@ impl Get {
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Keys and values in turn; keys in the format of --format, values as typed
+    /// Alternating keys and values; keys are in the format of --format, values are taken literally
     #[arg(required = true, num_args = 2.., value_names = ["KEY", "VALUE"])]
     pairs: Vec<String>,
 }
@@ -150,7 +150,7 @@ struct Del {
 }
 
 impl Del {
-    /// Prints how many of the keys were there.
+    /// Deletes the keys and prints how many existed.
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
         let keys = keys(global, &self.keys)?;
         let deleted = client.transaction(async |transaction| {

@@ -1,4 +1,4 @@
-//! `incr append`: updates that are decided when they are applied.
+//! `incr append`: read-modify-write updates, which the store evaluates when it applies them.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -30,7 +30,7 @@ impl Incr {
 pub(crate) struct Append {
     /// Key, in the format of --format
     key: String,
-    /// Value to append, as typed
+    /// Value to append, taken literally
     value: String,
 }
 

@@ -1,5 +1,5 @@
-//! `user add | list | remove | grant | revoke | password`. Secrets are hashed here, so placement never sees a
-//! new one.
+//! `user add | list | remove | grant | revoke | password`. Secrets are hashed locally, so the
+//! placement driver never sees a new one in plain text.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 
@@ -14,39 +14,41 @@ use crate::{output, private};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum UserCommand {
-    /// Add a user. A certificate of its name identifies it, and so does its password or token
+    /// Add a user, who authenticates with a certificate of the same name, a password or a token
     Add {
         #[command(flatten)]
         rights: UserGrant,
-        /// Give it a password: typed, or the first line of standard input
+        /// Set a password, read from a prompt or from the first line of standard input
         #[arg(long, conflicts_with = "token")]
         password: bool,
-        /// Give it a token, which is printed once
+        /// Generate a token, which is printed only once
         #[arg(long)]
         token: bool,
     },
     /// List the users and their grants
     List,
-    /// Remove a user; its open connections lose their rights
+    /// Remove a user; the user's open connections lose their permissions
     Remove {
         /// Name of the user
         name: String,
     },
-    /// Give a user a grant or roles
+    /// Add a grant or roles to a user
     Grant(UserGrant),
-    /// Take a grant or roles from a user
+    /// Revoke a grant or roles from a user
     Revoke(UserGrant),
-    /// Replace a user's password or token. The password is typed, or is the first line of standard input
+    /// Replace a user's password or token. The password is read from a prompt or from the first
+    /// line of standard input
     Password {
         /// Name of the user
         name: String,
-        /// Make a token instead, which is printed once
+        /// Generate a token instead of setting a password; it is printed only once
         #[arg(long)]
         token: bool,
-        /// Leave the present one valid until --drop-old, so that programs can change over
+        /// Keep the current password or token valid until --drop-old, so that clients can switch
+        /// over
         #[arg(long)]
         keep_old: bool,
-        /// Set nothing new, and end the one that --keep-old left valid
+        /// Invalidate the password or token kept by --keep-old, without setting a new one
         #[arg(long, conflicts_with_all = ["token", "keep_old"])]
         drop_old: bool,
     },
@@ -66,7 +68,7 @@ pub(super) struct UserGrant {
 #[derive(Serialize)]
 struct Row {
     name: String,
-    /// Passwords and tokens that are valid.
+    /// Number of valid passwords and tokens.
     secrets: usize,
     roles: Vec<String>,
     grants: Vec<Printed>,

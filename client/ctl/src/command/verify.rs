@@ -1,4 +1,5 @@
-//! `verify`: callers contend for a few registers, and the checker looks for an order that explains what they saw.
+//! `verify`: runs concurrent callers against a few registers and checks that the history is
+//! linearizable.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -19,22 +20,23 @@ use crate::signals::Signals;
 
 const CALLERS: u64 = 8;
 
-/// Registers in use at a time. New ones follow after some operations, which keeps the search short.
+/// Number of registers in use at a time. Each round uses fresh registers, which keeps the checker's
+/// search short.
 const REGISTERS: u64 = 3;
 const OPERATIONS_PER_ROUND: u64 = 300;
 
-/// The history is held in memory.
+/// Maximum number of operations, because the history is held in memory.
 const OPERATIONS_MAX: u64 = 500_000;
 
-/// Fewer successful operations prove nothing.
+/// Minimum number of successful operations for a meaningful verdict.
 const SUCCEEDED_MIN: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The keys begin with `tinykv-ctl/verify/` and are removed in the end. Stores may be killed meanwhile."
+    after_help = "The keys have the prefix `tinykv-ctl/verify/` and are deleted at the end. You may kill stores during the run."
 )]
 pub(super) struct Verify {
-    /// Seconds of work
+    /// Duration of the workload in seconds
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = super::seconds)]
     duration: Duration,
     /// Write the whole history to FILE, as JSON lines
@@ -56,7 +58,7 @@ impl Verify {
             format!("tinykv-ctl/verify/{:x}/", tinykv_backup::random_id()),
         );
         let clear = || client.delete_range(prefix.clone(), prefix_end(prefix.as_bytes()));
-        // Tells at once of a missing grant or cluster.
+        // Fail early if a grant is missing or the cluster is unreachable.
         clear().await?;
         let mut signals = Signals::listen()?;
         let workload = Workload {

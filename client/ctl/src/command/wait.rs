@@ -1,7 +1,7 @@
-//! Waiting for what a store comes to, with `--wait`.
+//! Implements `--wait` by polling the progress of a long-running operation.
 //!
-//! The work belongs to the cluster: it continues when the command ends. What is left
-//! is shown on standard error as it becomes less, and what keeps it from that.
+//! The cluster runs the operation, so it continues if the command exits. The remaining work and any
+//! blockers are printed to standard error as they change.
 
 use std::time::Duration;
 
@@ -10,29 +10,29 @@ use tokio::time::{Instant, sleep};
 use super::{Failure, Global};
 use crate::output;
 
-/// How often placement is asked for the progress.
+/// Interval at which the placement driver is polled for progress.
 const POLL: Duration = Duration::from_millis(500);
 
-/// How far something is that is waited for.
+/// The state of the awaited operation.
 pub(super) enum Stage {
-    /// It is done.
+    /// The operation has finished.
     Done,
-    /// It goes on: what is left, then what blocks it, a line each.
+    /// The operation is in progress. The lines describe the remaining work, then any blockers.
     UnderWay(Vec<String>),
-    /// It will not be done: why.
+    /// The operation will not finish, for the given reason.
     CalledOff(String),
 }
 
 impl Stage {
-    /// It goes on with what is `left`, unless something blocks it.
+    /// Creates an in-progress stage from the remaining work `left` and the blockers `by`.
     pub(super) fn blocked(left: String, by: &[String]) -> Stage {
         let by = by.iter().map(|by| format!("blocked: {by}"));
         Stage::UnderWay(std::iter::once(left).chain(by).collect())
     }
 }
 
-/// Looks again and again until it is done; `not_yet` begins the sentence that the time is over, and
-/// `see` is the command that shows more.
+/// Polls `look` until the operation finishes. The timeout error starts with `not_yet` and refers to
+/// the command `see` for details.
 pub(super) async fn watch<P>(
     global: &Global,
     not_yet: &str,

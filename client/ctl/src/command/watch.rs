@@ -1,4 +1,4 @@
-//! `watch`: listens to all stores, and prints the first report of each log entry.
+//! `watch`: subscribes to all stores and prints each log entry once, when it is first reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::records::WrittenRecord;
 use crate::status::overview;
 use crate::text::escaped;
 
-/// How often new and restarted stores are looked for.
+/// Polling interval for new and restarted stores.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The writes to one key come in their order. Expiry and the keys of transactions are not shown."
+    after_help = "Writes to the same key are printed in order. Expirations and transactional keys are not shown."
 )]
 pub(super) struct Watch {
     /// Key, in the format of --format
@@ -31,16 +31,16 @@ pub(super) struct Watch {
     /// Watch all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// End after so many writes
+    /// Exit after N writes
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
 }
 
 enum Heard {
-    /// The stores of the cluster.
+    /// The current list of stores.
     Stores(Vec<Process>),
     Entries(Vec<AppliedEntry>),
-    /// A stream has ended, or did not begin.
+    /// A store's stream ended or could not be opened.
     Lost(Box<Process>, Option<Status>),
 }
 
@@ -147,7 +147,8 @@ fn follow<'a>(store: Process, answers: Streaming<WatchResponse>) -> LocalBoxStre
     stream::unfold(Some((store, answers)), next).boxed_local()
 }
 
-/// Its positions do not count: other stores may have yet to report the entries before them.
+/// Subscribes to a new or restarted store. Its initial positions are ignored, because other stores
+/// may not have reported the preceding entries yet.
 fn rejoin(store: Process, request: &WatchRequest) -> LocalBoxStream<'_, Heard> {
     let opened = async move {
         match open(&store, request).await {
@@ -165,13 +166,13 @@ fn go_on_without(store: &Process, status: &Status) -> Result<(), Failure> {
         return Err(refused);
     }
     output::note(&format!(
-        "{} is away: writes to regions without another replica may be missed",
+        "{} is unreachable: writes to regions without another replica may be missed",
         store.name
     ));
     Ok(())
 }
 
-/// As etcdctl does: the event, the key and the value, on a line each.
+/// Prints a change as etcdctl does: the event, the key and the value on separate lines.
 fn print(
     KeyChange {
         key,

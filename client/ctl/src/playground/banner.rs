@@ -1,4 +1,4 @@
-//! What the playground prints: lines that work when they are pasted.
+//! The playground's banner: example commands that are ready to paste.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::layout::{Planned, Role};
 use super::process::Process;
 use crate::authority::ADMIN;
 
-/// The box of lines to copy.
+/// Returns the framed list of example commands.
 pub(crate) fn banner(
     planned: &[Planned],
     processes: &[Process],
@@ -32,7 +32,7 @@ pub(crate) fn banner(
         .map(|planned| planned.address.as_str())
         .collect();
     let placement = members.first().copied().unwrap_or_default();
-    // All members: any of them may be killed.
+    // List all members, because the user may kill any of them.
     let ctl = match (port_offset, members.len()) {
         (0, 0 | 1) if !crate::profile::has_default() => binary(),
         _ => format!("{} -u {}", binary(), members.join(",")),
@@ -87,7 +87,7 @@ pub(crate) fn banner(
     )
 }
 
-/// The line that starts a process again in a terminal of its own.
+/// Returns the command line that restarts a process in a separate terminal.
 pub(crate) fn command_line(planned: &Planned) -> String {
     let quoted = planned.arguments.iter().map(|argument| quote(argument));
     std::iter::once(binary())
@@ -96,7 +96,7 @@ pub(crate) fn command_line(planned: &Planned) -> String {
         .join(" ")
 }
 
-/// This binary as the user can type it.
+/// Returns the path of this binary in a form that the user can type into a shell.
 fn binary() -> String {
     let exe = std::env::current_exe().ok();
     let here = std::env::current_dir().ok();
@@ -111,7 +111,7 @@ fn binary() -> String {
     quote(&path.to_string_lossy())
 }
 
-/// As a shell reads it back.
+/// Quotes a word for the shell, if necessary.
 pub(crate) fn quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -120,8 +120,8 @@ pub(crate) fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// A rule above and below; what a line does stands behind it as a comment, so that the whole line
-/// can be pasted.
+/// Frames the commands between two horizontal rules. Each label follows its command as a shell
+/// comment, so that the whole line can be pasted.
 fn frame(title: &str, lines: &[(&str, String)], end: &str) -> String {
     let width = lines
         .iter()

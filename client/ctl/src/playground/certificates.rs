@@ -8,17 +8,18 @@ use super::layout::Planned;
 use crate::authority::{ADMIN, Authority, CA, DAYS, PROCESS};
 use crate::command::Failure;
 
-/// The flags of TinyKV's programs for authority, certificate and key.
+/// The flags that pass the CA certificate, the certificate and the key to TinyKV's programs.
 pub(super) const FLAGS: [&str; 3] = ["--tls-ca", "--tls-cert", "--tls-key"];
 
 pub(crate) struct Certificates {
     pub(super) dir: PathBuf,
-    /// The playground's own identity, which needs no user.
+    /// The playground's own credentials: a process certificate, which needs no user account.
     pub(super) process: Credentials,
 }
 
 impl Certificates {
-    /// Issues certificates, by the authority of an earlier start if there is one, and gives them to the processes.
+    /// Issues certificates and adds them to the arguments of each process. Reuses the authority of
+    /// an earlier run, if there is one.
     pub(super) fn provide(
         data_dir: &Path,
         planned: &mut [Planned],
@@ -46,7 +47,7 @@ impl Certificates {
         Ok(certificates)
     }
 
-    /// Each flag followed by its file.
+    /// Returns each of `flags` followed by the path of its file.
     pub(super) fn arguments(&self, flags: [&str; 3], name: &str) -> Vec<String> {
         let authority = Authority(&self.dir);
         let files = [

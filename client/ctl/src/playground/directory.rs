@@ -1,11 +1,11 @@
-//! Where a playground keeps its data, and whether it is kept.
+//! The playground's data directory, which is either persistent or temporary.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::PlaygroundArgs;
 
-/// The directory of a playground. A temporary one goes when this value is dropped.
+/// A playground's data directory. A temporary one is deleted when this value is dropped.
 #[derive(Debug)]
 pub(crate) enum Directory {
     Kept(PathBuf),
@@ -13,10 +13,11 @@ pub(crate) enum Directory {
 }
 
 impl Directory {
-    /// The one the arguments name, created if need be; a temporary one if they name none.
+    /// Returns the directory that the arguments name, creating it if necessary, or a temporary
+    /// directory if they name none.
     ///
     /// # Errors
-    /// One sentence for the user, naming the directory.
+    /// Returns a user-facing message that names the directory.
     pub(crate) fn of(args: &PlaygroundArgs) -> Result<Directory, String> {
         let path = match (&args.data_dir, &args.tag) {
             (Some(dir), _) => dir.clone(),
@@ -46,7 +47,7 @@ impl Directory {
     }
 }
 
-/// `~/.tinykv/TAG`.
+/// Validates `tag` and returns the path `~/.tinykv/TAG`.
 fn tagged(tag: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if tag.is_empty() || tag.starts_with('.') || !tag.chars().all(is_plain) {

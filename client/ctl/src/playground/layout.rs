@@ -1,19 +1,19 @@
-//! Which processes a playground has: names, addresses, directories and command lines.
+//! Plans a playground's processes: their names, addresses, directories and command lines.
 
 use std::path::{Path, PathBuf};
 
 use super::PlaygroundArgs;
 
-/// The first placement member's port; further ones follow.
+/// The first placement member's port. Further members use consecutive ports.
 const PLACEMENT_PORT: u16 = 2379;
-/// The first store's port; further ones follow.
+/// The first store's port. Further stores use consecutive ports.
 const STORE_PORT: u16 = 20160;
-/// The port of the first store for Redis's protocol; further ones follow.
+/// The first store's Redis port. Further stores use consecutive ports.
 const RESP_PORT: u16 = 6380;
-/// Most processes of a role; keeps the port ranges of the roles apart.
+/// Maximum number of processes per role, which keeps the roles' port ranges from overlapping.
 const PROCESSES_MAX: u16 = 64;
 
-/// What a process is.
+/// The role of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Placement,
@@ -21,7 +21,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// The hidden subcommand under which this binary plays the role.
+    /// Returns the hidden subcommand that runs this binary in the role.
     pub(crate) fn subcommand(self) -> &'static str {
         match self {
             Role::Placement => "role-placement",
@@ -30,26 +30,26 @@ impl Role {
     }
 }
 
-/// One process to be.
+/// The configuration of a process to be started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) role: Role,
-    /// For people: `placement-1`, `store-2`. Also the name of its directory.
+    /// The display name, such as `placement-1` or `store-2`. Also the name of its directory.
     pub(crate) name: String,
-    /// Where it listens.
+    /// The listen address.
     pub(crate) address: String,
-    /// Where a store speaks Redis's protocol.
+    /// A store's listen address for the Redis protocol.
     pub(crate) resp_address: Option<String>,
     pub(crate) data_dir: PathBuf,
     pub(crate) log: PathBuf,
-    /// Arguments behind the binary's own name.
+    /// The command-line arguments, without the program name.
     pub(crate) arguments: Vec<String>,
 }
 
-/// All processes of a playground, placements first.
+/// Plans all processes of a playground, placement members first.
 ///
 /// # Errors
-/// One sentence for the user: too many or too few processes, ports that run over.
+/// Returns a user-facing message if a process count is out of range or a port would overflow.
 pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<Planned>, String> {
     check(args)?;
     let port = |base: u16, number: u16| base + args.port_offset + number;

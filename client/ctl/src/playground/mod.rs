@@ -1,9 +1,10 @@
-//! `playground`: a whole cluster on this machine with one command.
+//! `playground`: runs a complete cluster on this machine with one command.
 //!
-//! Each role is a child process of its own, this very binary under a hidden subcommand, so that a
-//! user can `kill -9` one and see what happens. The playground prints what runs where, waits until
-//! every region has its replicas, prints lines to copy, reports processes that end, and stops all
-//! of them when it is told to. Data is kept with `--tag` or `--data-dir` and removed otherwise.
+//! Each role runs as a separate child process of this binary, under a hidden subcommand, so that a
+//! user can `kill -9` one and watch the effect. The playground prints each process's address, waits
+//! until every region has its replicas, and prints example commands. It then reports processes that
+//! exit, and stops all of them on a signal. Data is kept with `--tag` or `--data-dir` and deleted
+//! otherwise.
 
 pub(crate) mod banner;
 mod certificates;
@@ -31,11 +32,11 @@ use crate::output;
 use crate::signals::Signals;
 use crate::status::{Overview, overview_with_probes};
 
-/// How often children are looked at.
+/// Polling interval for child processes and for cluster readiness.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a cluster may take until every region has its replicas.
+/// Timeout for every region to have all its replicas.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long one look at the cluster may take.
+/// Timeout of one status request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Flags of `playground`.
@@ -53,20 +54,20 @@ pub(crate) struct PlaygroundArgs {
     /// Keep the data in DIR for the next start
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Number to add to every port
+    /// Offset to add to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
-    /// Require TLS, with certificates that are made in the data directory
+    /// Require TLS, using certificates generated in the data directory
     #[arg(long)]
     pub(crate) tls: bool,
 }
 
-/// How the playground reports its processes.
+/// The format in which the playground reports its processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// Lines for people.
+    /// Human-readable lines.
     Text,
-    /// One object once the cluster is ready; all else on standard error.
+    /// One JSON object once the cluster is ready. All other output goes to standard error.
     Json,
 }
 
@@ -79,12 +80,12 @@ impl Report {
     }
 }
 
-/// A cluster that is ready.
+/// The JSON description of a cluster that is ready.
 #[derive(Debug, Serialize)]
 struct Ready<'a> {
     placements: Vec<Running<'a>>,
     stores: Vec<Running<'a>>,
-    /// Their directory.
+    /// The directory of the certificates, if TLS is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates: Option<String>,
 }
@@ -166,7 +167,7 @@ async fn live(
     processes: &mut Vec<Process>,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
-    // They share a machine, or a container.
+    // Divide the memory budget, because the processes share one machine or container.
     let memory = tinykv_store::system_budget() / planned.len() as u64;
     let memory = memory.max(tinykv_store::MEMORY_MIN);
     for planned in planned {
@@ -215,7 +216,8 @@ async fn live(
     }
 }
 
-/// Refuses before anything is started, so that no half of a cluster is left behind.
+/// Checks that all addresses are free before any process starts, so that no partial cluster is left
+/// behind.
 fn check_addresses(planned: &[Planned]) -> Result<(), String> {
     for planned in planned {
         for address in std::iter::once(&planned.address).chain(&planned.resp_address) {
@@ -285,7 +287,8 @@ fn report_ends(report: Report, processes: &mut [Process]) {
     }
 }
 
-/// Stores first, while placement can still take notice; then the placements.
+/// Stops the stores first, while the placement driver is still running, and then the placement
+/// members.
 async fn stop(report: Report, processes: &mut [Process]) {
     for role in [Role::Store, Role::Placement] {
         let mut of_role: Vec<_> = processes

@@ -1,4 +1,4 @@
-//! The child processes: started, watched, stopped. None outlives the playground.
+//! Starts, monitors and stops the child processes. No child outlives the playground.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::ExitStatusExt;
@@ -9,10 +9,10 @@ use tokio::process::{Child, Command};
 
 use super::layout::Planned;
 
-/// How long a process may take to hand its leaders away and close its files.
+/// Time allowed for a process to transfer its leaders and close its files.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The variable by which a process is told how much memory it has.
+/// The environment variable that sets a process's memory budget.
 const MEMORY: &str = "TINYKV_MEMORY";
 
 /// A process of the playground.
@@ -25,15 +25,15 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts this binary again in the planned role, with so many bytes of memory to plan with unless
-    /// the environment says otherwise. Its output goes to its log.
+    /// Starts this binary in the planned role, with its output redirected to its log. The memory
+    /// budget is `memory` bytes unless the environment sets one.
     ///
-    /// The child has a process group of its own, so that a Ctrl-C reaches the playground alone,
-    /// which then stops the children in order; and the kernel ends it should the playground die
-    /// in a way that leaves it no time to.
+    /// The child gets its own process group, so that Ctrl-C reaches only the playground, which then
+    /// stops the children in order. If the playground dies without doing so, the kernel terminates
+    /// the child.
     ///
     /// # Errors
-    /// One sentence for the user.
+    /// Returns a user-facing message if the log cannot be opened or the process cannot be started.
     pub(crate) fn start(planned: Planned, memory: u64) -> Result<Process, String> {
         let describe = |error: std::io::Error| format!("{}: {error}", planned.name);
         let log = OpenOptions::new()
@@ -49,14 +49,15 @@ impl Process {
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
-        // Here they name the user's own certificate, perhaps of another cluster.
+        // The inherited variables name the user's own certificate, which may belong to another
+        // cluster.
         for variable in ["TINYKV_TLS_CA", "TINYKV_TLS_CERT", "TINYKV_TLS_KEY"] {
             command.env_remove(variable);
         }
         if std::env::var_os(MEMORY).is_none() {
             command.env(MEMORY, memory.to_string());
         }
-        // SAFETY: prctl is async-signal-safe and touches nothing of the parent.
+        // SAFETY: prctl is async-signal-safe and does not touch the parent's state.
         unsafe {
             command.pre_exec(|| {
                 match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM as libc::c_ulong) {
@@ -77,12 +78,13 @@ impl Process {
         })
     }
 
-    /// How it ended, if it has since the last call.
+    /// Returns the exit status if the process has exited since the last call.
     pub(crate) fn has_ended(&mut self) -> Option<ExitStatus> {
         if self.ended {
             return None;
         }
-        // An error means there is no such child any more, which cannot be before it was waited for.
+        // An error would mean that the child no longer exists, which is impossible before it is
+        // reaped.
         let status = self.child.try_wait().ok().flatten()?;
         self.ended = true;
         Some(status)
@@ -92,17 +94,17 @@ impl Process {
         !self.ended
     }
 
-    /// Asks it to stop; [`Self::stopped`] waits for it.
+    /// Sends SIGTERM to the process. [`Self::stopped`] waits for it to exit.
     pub(crate) fn ask_to_stop(&self) {
         if self.is_running() {
-            // SAFETY: the child was not waited for, so its id cannot name another process yet.
+            // SAFETY: the child has not been reaped, so its id cannot refer to another process.
             unsafe { libc::kill(self.id as libc::pid_t, libc::SIGTERM) };
         }
     }
 
-    /// Waits until it is gone, killing it when it takes too long.
+    /// Waits for the process to exit, and kills it after a timeout.
     ///
-    /// Returns whether it stopped by itself.
+    /// Returns whether it exited before the timeout.
     pub(crate) async fn stopped(&mut self) -> bool {
         if self.ended {
             return true;
@@ -111,7 +113,7 @@ impl Process {
             .await
             .is_ok();
         if !in_time {
-            // It fails only for a process that is gone already.
+            // Killing fails only if the process has already exited.
             let _ = self.child.kill().await;
         }
         self.ended = true;
@@ -119,7 +121,7 @@ impl Process {
     }
 }
 
-/// "exited with code 3" or "was killed by signal 9".
+/// Describes an exit status, as in "exited with code 3" or "was killed by signal 9".
 pub(crate) fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exited with code {code}"),
@@ -128,10 +130,10 @@ pub(crate) fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// The exit code of a process whose data directory may not take part.
+/// The exit code of a process whose data directory can no longer be used in the cluster.
 const STORAGE: i32 = 3;
 
-/// What to do about it.
+/// Returns advice for the user about a process that exited with `status`.
 pub(crate) fn what_next(status: ExitStatus, command_line: &str) -> String {
     match status.code() {
         Some(STORAGE) => {

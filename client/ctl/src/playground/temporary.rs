@@ -1,4 +1,4 @@
-//! A playground of one store for the time of one piece of work.
+//! A single-store playground that lasts for one task.
 
 use std::net::TcpListener;
 
@@ -10,7 +10,8 @@ use super::{ASK_TIMEOUT, Process, Report, first_end, stop, wait_until_ready};
 use crate::command::Failure;
 use crate::signals::Signals;
 
-/// Calls `work` with a link to a new cluster. Other users of the machine can reach neither its ports nor its files.
+/// Calls `work` with a link to a new temporary cluster. Other users of the machine cannot access
+/// its services or its files.
 pub(crate) async fn temporary<T>(
     work: impl AsyncFnOnce(Link) -> Result<T, Failure>,
 ) -> Result<T, Failure> {

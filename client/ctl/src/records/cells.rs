@@ -1,30 +1,31 @@
-//! Rows of a table, cut into cells: at each separator, or as spreadsheets, pandas and Python's `csv`
-//! quote them.
+//! Splits table rows into cells, either at every separator or with the quoting rules of
+//! spreadsheets, pandas and Python's `csv`.
 //!
-//! `csv-core` takes the quotes off. It also takes `"a"b` for `ab`, so [`Quoting`] looks first: what
-//! no writer would write is refused.
+//! `csv-core` removes the quotes, but it also accepts `"a"b` as `ab`. [`Quoting`] therefore scans
+//! each row first and rejects quoting that no writer would produce.
 
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 
-/// Columns of a table at most.
+/// Maximum number of columns in a table.
 const COLUMNS_MAX: usize = 4_096;
 
-/// How far a row was looked at for quotes. A row that ends inside quotes goes on in the next line.
+/// The state of an incremental scan of a row's quotes. A row that ends inside quotes continues on
+/// the next line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Quoting {
     at: usize,
     inside: bool,
-    /// Separators outside of quotes.
+    /// Number of separators outside quotes.
     pub(super) separators: usize,
-    /// A cell has quotes that it needs: around a quote, a separator or a line end.
+    /// Whether a cell needs its quotes because it contains a quote, a separator or a line ending.
     pub(super) needed: bool,
 }
 
 impl Quoting {
-    /// Goes on to the end of what there is of the row; true when it ends inside quotes.
+    /// Scans the rest of `row`, and returns whether it ends inside quotes.
     ///
     /// # Errors
-    /// Where text follows the end of a quoted cell.
+    /// Returns the offset of any text that follows the closing quote of a cell.
     pub(super) fn go_on(&mut self, row: &[u8], separator: u8) -> Result<bool, usize> {
         while let Some(byte) = row.get(self.at) {
             let rest = &row[self.at..];
@@ -70,7 +71,7 @@ impl Quoting {
     }
 }
 
-/// The cells of one row after the other, in the same memory.
+/// The cells of the current row. The buffers are reused for each row.
 pub(super) struct Cells {
     reader: Reader,
     separator: u8,
@@ -90,7 +91,7 @@ impl Cells {
         }
     }
 
-    /// Cuts at each separator.
+    /// Splits a row at every separator.
     pub(super) fn cut(&mut self, row: &[u8]) -> Result<(), String> {
         self.text.clear();
         self.count = 0;
@@ -103,7 +104,7 @@ impl Cells {
         Ok(())
     }
 
-    /// Cuts, and takes quotes off. The row ends with a newline alone.
+    /// Splits a row and removes the quotes. The row must end with a bare newline.
     pub(super) fn unquote(&mut self, row: &[u8]) -> Result<(), String> {
         self.count = 0;
         self.text.resize(self.text.len().max(row.len()), 0);
@@ -128,7 +129,7 @@ impl Cells {
         self.count
     }
 
-    /// A cell that is there.
+    /// Returns the cell in `column`, which must exist.
     pub(super) fn get(&self, column: usize) -> &[u8] {
         let start = match column {
             0 => 0,
@@ -152,7 +153,7 @@ mod tests {
 
     fn unquoted(row: &str) -> Vec<String> {
         let mut cells = Cells::new(b',');
-        // Twice: nothing of a row may be left for the next.
+        // Parse two rows, to check that the first leaves no state behind.
         cells.unquote(b"\"x\ny\",z\n").expect("cells");
         cells.unquote(format!("{row}\n").as_bytes()).expect("cells");
         cells

@@ -1,17 +1,17 @@
-//! Which columns of a table make up a record.
+//! Maps the columns of a table to the parts of a record.
 
 use super::json::{self, decode};
 use super::{Columns, Moment, Parts, Wrong, unknown_names};
 
-/// The columns of a table.
+/// The mapping from a table's columns to a record's key, value and expiry.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// How many cells a row has.
+    /// Number of cells per row.
     pub(super) width: usize,
     key: Source,
     value: Source,
     expires_at: Option<usize>,
-    /// Columns without a name; their cells are empty.
+    /// Columns without a name, whose cells must be empty.
     unnamed: Vec<usize>,
 }
 
@@ -19,12 +19,12 @@ pub(super) struct Plan {
 enum Source {
     Cell(usize),
     Base64(usize),
-    /// A JSON object of these.
+    /// A JSON object built from these named columns.
     Object(Vec<(String, usize)>),
 }
 
 impl Plan {
-    /// The first cell is the key, the second the value.
+    /// Returns the default mapping: the first cell is the key and the second is the value.
     pub(super) fn plain() -> Plan {
         Plan {
             width: 2,
@@ -35,7 +35,7 @@ impl Plan {
         }
     }
 
-    /// By the names of the columns.
+    /// Builds the mapping from the column names.
     pub(super) fn new(names: &[String], columns: &Columns) -> Result<Plan, String> {
         if names.iter().skip(1).any(|name| name.starts_with(' ')) {
             return Err(
@@ -58,7 +58,7 @@ impl Plan {
             ) {
                 (Some(at), _) => Ok(Source::Cell(at)),
                 (None, Some(at)) => Ok(Source::Base64(at)),
-                // Of two columns it is clear without names.
+                // With exactly two columns, position identifies the key and the value.
                 (None, None) if named.len() == 2 && columns.key.is_none() => {
                     Ok(Source::Cell(named[place]))
                 }
@@ -103,7 +103,7 @@ impl Plan {
         })
     }
 
-    /// The record that a row's cells make.
+    /// Builds a record from a row's cells.
     pub(super) fn parts(&self, cells: &mut [Vec<u8>]) -> Result<Parts, Wrong> {
         if let Some(at) = self.unnamed.iter().find(|at| !cells[**at].is_empty()) {
             return Err(Wrong::in_column(
@@ -119,7 +119,7 @@ impl Plan {
             _ => None,
         };
         Ok(Parts {
-            // The key may be the value, too.
+            // Copy the value first, because the key may come from the same cell.
             value: self.value.take(cells, false)?,
             key: self.key.take(cells, true)?,
             expires_at,
@@ -157,7 +157,7 @@ impl Source {
     }
 }
 
-/// A column by its name, in any letter case if it is not there as written.
+/// Finds a column by name, falling back to a case-insensitive match.
 fn find(names: &[&str], wanted: &str) -> Result<Option<usize>, String> {
     let places = |is: &dyn Fn(&str) -> bool| -> Vec<usize> {
         (0..names.len()).filter(|at| is(names[*at])).collect()

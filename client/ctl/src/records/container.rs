@@ -1,11 +1,12 @@
-//! Compressed files, and files of other programs that hold no records as text.
+//! Handles compressed files, and detects the file formats of other programs that cannot be
+//! imported.
 
 use std::io::{self, Read, Write};
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
-/// A compression that is read and written.
+/// A supported compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     Gzip,
@@ -40,7 +41,7 @@ impl Compression {
     }
 }
 
-/// Names the compression in the errors of its library.
+/// A decompressor that adds the name of the compression format to its errors.
 struct Decoder(Compression, Box<dyn Read + Send>);
 
 impl Read for Decoder {
@@ -106,7 +107,7 @@ const AOF: &str = "this file holds Redis commands (AOF); send it to TinyKV's Red
 const ETCD: &str = "this is an etcd snapshot; restore it with `etcdutl snapshot restore`, start etcd, \
                     and import the output of `etcdctl get \"\" --prefix -w json`";
 
-/// The offset and the bytes that identify a format, and how to convert it.
+/// Unsupported formats: the offset and bytes of each signature, and advice on converting the file.
 const SIGNATURES: [(usize, &[u8], &str); 10] = [
     (
         0,
@@ -152,7 +153,7 @@ const SIGNATURES: [(usize, &[u8], &str); 10] = [
     ),
 ];
 
-/// Returns the name of a known format that `import` does not read, and how to convert it.
+/// Detects a known format that `import` cannot read, and returns advice on converting it.
 pub(super) fn foreign(head: &[u8]) -> Option<&'static str> {
     let has = |part: &[u8]| head.windows(part.len()).any(|window| window == part);
     if head.starts_with(b"PK\x03\x04") && (has(b"xl/work") || has(b"opendocument.spreadsheet")) {
@@ -175,13 +176,13 @@ pub(super) fn foreign(head: &[u8]) -> Option<&'static str> {
     found.map(|(_, _, advice)| *advice)
 }
 
-/// The name and the version take nine bytes, and an operation code follows.
+/// Detects an RDB file: nine bytes of name and version, followed by an opcode.
 fn is_rdb(head: &[u8]) -> bool {
     (head.starts_with(b"REDIS0") || head.starts_with(b"VALKEY0"))
         && head.get(9).is_some_and(|code| *code >= 0xf0)
 }
 
-/// Detects an array of bulk strings, which a timestamp annotation may precede.
+/// Detects an AOF file: an array of bulk strings, optionally preceded by a timestamp annotation.
 fn is_aof(head: &[u8]) -> bool {
     let lines = head.split(|byte| *byte == b'\n');
     let mut lines = lines.skip_while(|line| line.starts_with(b"#TS:"));

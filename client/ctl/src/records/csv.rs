@@ -1,21 +1,21 @@
-//! Tables for spreadsheets and other programs: a row of names, then the records.
+//! Writes CSV for spreadsheets and other programs: a header row, then the records.
 
 use csv_core::{WriteResult, Writer};
 
 use super::Moment;
 
-/// The names; a file that begins with them was written here, and has no escapes.
+/// The column names. A file with exactly this header is treated as an export, which has no escapes.
 pub(super) const COLUMNS: [&[u8]; 3] = [b"key", b"value", b"expires_at"];
 
-/// Appends the row of names.
+/// Appends the header row.
 pub(super) fn write_header(line: &mut Vec<u8>) {
     write_row(line, &COLUMNS);
 }
 
-/// Appends a row without its end.
+/// Appends a row without a line ending.
 ///
 /// # Errors
-/// Bytes that are no text have no place in a table.
+/// Fails if the key or value is not valid UTF-8.
 pub(super) fn write(
     line: &mut Vec<u8>,
     key: &[u8],
@@ -37,7 +37,7 @@ pub(super) fn write(
 
 fn write_row(line: &mut Vec<u8>, cells: &[&[u8]; 3]) {
     let mut writer = Writer::new();
-    // A quote takes two bytes, and a cell two quotes more.
+    // In the worst case, every byte is a doubled quote and each cell adds two enclosing quotes.
     let room: usize = cells.iter().map(|cell| 2 * cell.len() + 3).sum();
     let start = line.len();
     line.resize(start + room, 0);

@@ -1,5 +1,5 @@
-//! Records in JSON that is no line each: an array, objects over many lines, or the answer of
-//! `etcdctl get -w json`. One record is in memory at a time.
+//! Reads JSON that is not line-delimited: an array, multi-line objects, or the output of
+//! `etcdctl get -w json`. Only one record is in memory at a time.
 
 use std::cell::Cell;
 use std::fmt;
@@ -13,14 +13,14 @@ use super::json::{self, Object};
 use super::lines::RECORD_BYTES_MAX;
 use super::{Problem, unknown_names};
 
-/// Beside the records in the answer of `etcdctl`.
+/// The top-level fields that accompany the records in the output of `etcdctl`.
 const ETCD_FIELDS: [&str; 3] = ["header", "more", "count"];
 
-/// Where the reader is.
+/// The reader's position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) line: u64,
-    /// Bytes since the last record.
+    /// Number of bytes read since the last record.
     pub(super) bytes: usize,
 }
 
@@ -28,14 +28,14 @@ pub(super) struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     Whole,
-    /// The last answer of `etcdctl` has `"more": true`.
+    /// The last `etcdctl` response has `"more": true`.
     Limited,
 }
 
-/// Gives each object to `each`, until that breaks off.
+/// Passes each object to `each` until it returns `Break`.
 ///
 /// # Errors
-/// JSON that is none, or no records.
+/// Fails if the input is not valid JSON or does not contain records.
 pub(super) fn read(
     input: impl BufRead,
     mut each: impl FnMut(Object, Place) -> ControlFlow<()>,
@@ -81,8 +81,8 @@ fn problem(error: &serde_json::Error, line: u64) -> Problem {
     Problem::at(error.line() as u64, Some(column), what)
 }
 
-/// Counts lines, and refuses a record that is too long. It gives one byte at a time, as the
-/// parser asks for them, so the place is exact.
+/// A reader that counts lines and rejects oversized records. It yields one byte at a time, as the
+/// parser requests them, so the position is exact.
 struct Bytes<'a, R> {
     input: R,
     place: &'a Cell<Place>,
@@ -109,7 +109,7 @@ impl<R: BufRead> Read for Bytes<'_, R> {
     }
 }
 
-/// An array, an object with `kvs`, or a record.
+/// A visitor for a top-level value: an array, an object with `kvs`, or a single record.
 struct Document<'a, F>(&'a mut F);
 
 impl<'de, F: FnMut(Object) -> bool> DeserializeSeed<'de> for Document<'_, F> {
@@ -156,7 +156,7 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
             (true, false) => Err(A::Error::custom(unknown_names("fields", &names))),
             (true, true) if has_more => Ok(Extent::Limited),
             (true, true) => Ok(Extent::Whole),
-            // No key was found.
+            // An `etcdctl` response without any keys.
             (false, true) if names.contains(&"header") => Ok(Extent::Whole),
             (false, _) => match self.0(Object(fields)) {
                 true => Err(A::Error::custom("stopped")),

@@ -1,24 +1,25 @@
-//! From the bytes of a file to UTF-8: byte-order marks, UTF-16 with and without one, and what
-//! `--encoding` names. Nothing is replaced: what cannot be read is an error at its place.
+//! Converts a file to UTF-8, handling byte-order marks, UTF-16 with or without a mark, and the
+//! encoding given by `--encoding`. Invalid input is reported as an error at its position, never
+//! replaced.
 
 use std::io::{self, ErrorKind, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// Bytes decoded at a time.
+/// Number of bytes decoded at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// How the text of a file is encoded.
+/// The text encoding of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TextEncoding {
-    /// As it stands, text or not.
+    /// No conversion: the bytes are used unchanged, even if they are not text.
     Bytes,
-    /// By a name of the WHATWG's standard.
+    /// An encoding from the WHATWG Encoding Standard.
     Named(&'static Encoding),
 }
 
 impl TextEncoding {
-    /// Reads what `--encoding` says.
+    /// Parses the value of `--encoding`.
     pub(crate) fn parse(name: &str) -> Result<TextEncoding, String> {
         if name.eq_ignore_ascii_case("bytes") {
             return Ok(TextEncoding::Bytes);
@@ -32,16 +33,17 @@ impl TextEncoding {
     }
 }
 
-/// What the first bytes of a file tell.
+/// The encoding detected from the first bytes of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) encoding: &'static Encoding,
-    /// Bytes of the byte-order mark.
+    /// Length of the byte-order mark in bytes.
     pub(super) length: usize,
 }
 
 impl Mark {
-    /// By the mark, or by zero bytes that stand where UTF-16 has them; else UTF-8.
+    /// Detects the encoding from a byte-order mark or from UTF-16's pattern of zero bytes. Defaults
+    /// to UTF-8.
     pub(super) fn of(head: &[u8]) -> Mark {
         if let Some((encoding, length)) = Encoding::for_bom(head) {
             return Mark { encoding, length };
@@ -58,9 +60,9 @@ impl Mark {
     }
 }
 
-/// Whether the low bytes of text stand at even (0) or odd (1) places: no zero is among them, and
-/// both a separator of columns and a line end have a zero at their side. Binary keys and values
-/// do not look so.
+/// Returns whether `head` looks like UTF-16 with its low bytes at even (`low` = 0) or odd (1)
+/// offsets. No low byte may be zero, and both a column separator and a line ending must occur with
+/// a zero high byte. Binary keys and values do not match this pattern.
 fn is_utf16(head: &[u8], low: usize) -> bool {
     let (mut columns, mut ends) = (0, 0);
     for unit in head.chunks_exact(2) {
@@ -74,27 +76,27 @@ fn is_utf16(head: &[u8], low: usize) -> bool {
     columns > 0 && ends > 0 && head.len().is_multiple_of(2)
 }
 
-/// An input whose text comes out as UTF-8.
+/// A reader that converts its input to UTF-8.
 pub(super) struct Utf8<R> {
     input: R,
     decoder: Decoder,
     name: &'static str,
-    /// Read and not yet decoded: from `start`.
+    /// The input buffer. Bytes from `start` onward are not decoded yet.
     raw: Vec<u8>,
     start: usize,
-    /// The input has ended.
+    /// Whether the input has ended.
     ended: bool,
-    /// The decoder has said its last.
+    /// Whether the decoder has produced all its output.
     finished: bool,
-    /// Decoded and not yet given out: from `given`.
+    /// The output buffer. Bytes from `given` onward have not been returned yet.
     text: Vec<u8>,
     given: usize,
-    /// Told once the text before it is given out.
+    /// A decoding error, reported after the preceding text has been returned.
     wrong: Option<String>,
 }
 
 impl<R: Read> Utf8<R> {
-    /// The byte-order mark has been taken off.
+    /// Creates a reader for `input`, from which any byte-order mark must already be removed.
     pub(super) fn new(input: R, encoding: &'static Encoding) -> Utf8<R> {
         Utf8 {
             input,
@@ -110,7 +112,7 @@ impl<R: Read> Utf8<R> {
         }
     }
 
-    /// Decodes some more; the text is empty at the end.
+    /// Decodes the next chunk into `text`, which is left empty at the end of the input.
     fn decode(&mut self) -> io::Result<()> {
         self.text.resize(CHUNK_BYTES * 3 + 16, 0);
         self.given = 0;

@@ -1,41 +1,41 @@
-//! What backslashes in cells of a table mean.
+//! Decides whether the backslashes in a table's cells are escapes or literal characters.
 //!
-//! `export`, `scan`, MySQL and PostgreSQL write `\t`, `\n`, `\r` and `\\`; spreadsheets and people
-//! write `C:\temp`. Where cells of the file prove one of the two, it holds for all. Where one cell
-//! proves the one and another the other, or all that is there is what looks like a path, the file is
-//! refused: no value is changed by a guess.
+//! `export`, `scan`, MySQL and PostgreSQL write `\t`, `\n`, `\r` and `\\`, whereas spreadsheets and
+//! people write `C:\temp`. If some cells prove one interpretation, it applies to the whole file.
+//! The file is rejected if cells prove both, or if the only evidence looks like a path, so that a
+//! guess never changes a value.
 
 use serde::de::IgnoredAny;
 
 use crate::text::{self, KNOWN_ESCAPES};
 
-/// What follows a doubt.
+/// The advice appended to errors about ambiguous backslashes.
 const OPTION: &str = "give --escapes yes if \\t \\n \\r \\\\ stand for a byte, --escapes no if \
                       backslashes stand for themselves";
 
-/// What a backslash is.
+/// The interpretation of a backslash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backslash {
     /// The first character of an escape.
     Escapes,
-    /// A character as any other.
+    /// A literal character.
     Itself,
 }
 
-/// What one cell says about the backslashes in it.
+/// The evidence that one cell gives about its backslashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// There are none, or both readings are JSON.
+    /// The cell has no backslashes, or is valid JSON under both interpretations.
     None,
-    /// They can only be this.
+    /// Only this interpretation is possible.
     Proof(Backslash),
-    /// Escapes, or a path of Windows or JSON as it stands.
+    /// Ambiguous: either escapes, or a literal Windows path or JSON text.
     Doubt,
-    /// Escapes, though they might be characters too.
+    /// Probably escapes, although literal backslashes are possible.
     Escapes,
 }
 
-/// Looks at a cell.
+/// Classifies the backslashes in a cell.
 pub(super) fn weigh(cell: &[u8]) -> Evidence {
     if !cell.contains(&b'\\') {
         return Evidence::None;
@@ -61,7 +61,7 @@ fn is_json(text: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(text).is_ok()
 }
 
-/// `C:\temp` or `\\host\new` somewhere in the cell.
+/// Returns whether the cell contains a Windows path such as `C:\temp` or `\\host\new`.
 fn is_path(cell: &[u8]) -> bool {
     let begins_name = |rest: &[u8]| matches!(rest, [b'\\', b't' | b'n' | b'r', ..]);
     let drive = cell.windows(4).enumerate().any(|(at, window)| {
@@ -77,14 +77,14 @@ fn is_path(cell: &[u8]) -> bool {
     drive || host
 }
 
-/// The backslashes of a file, as far as it was read.
+/// The evidence about a file's backslashes collected so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backslashes {
-    /// Said by an option, or proved by the first lines.
+    /// The interpretation set by an option or proved by the first lines.
     settled: Option<Backslash>,
-    /// How the cells so far were read.
+    /// The interpretation applied to the cells so far.
     used: Option<Backslash>,
-    /// Cells are quoted, which those who write escapes do not do.
+    /// Whether cells are quoted. Programs that write escapes do not quote cells.
     pub(super) quoted: bool,
     proved_escapes: bool,
     proved_itself: bool,
@@ -93,7 +93,7 @@ pub(super) struct Backslashes {
 }
 
 impl Backslashes {
-    /// As an option says, if it does.
+    /// Starts with the interpretation given by `--escapes`, if any.
     pub(super) fn new(asked: Option<Backslash>) -> Backslashes {
         Backslashes {
             settled: asked,
@@ -101,7 +101,7 @@ impl Backslashes {
         }
     }
 
-    /// Takes a cell of the first lines into account before any is read.
+    /// Records the evidence of a cell. The first lines are surveyed before any cell is decoded.
     pub(super) fn survey(&mut self, cell: &[u8]) {
         match weigh(cell) {
             Evidence::None => {}
@@ -112,7 +112,7 @@ impl Backslashes {
         }
     }
 
-    /// All first lines were taken into account.
+    /// Fixes the interpretation if the surveyed lines prove one.
     pub(super) fn settle(&mut self) {
         let proved = self.proved_escapes || self.proved_itself;
         if let (None, true, Ok(meaning)) = (self.settled, proved, self.meaning()) {
@@ -120,12 +120,12 @@ impl Backslashes {
         }
     }
 
-    /// How the cells were read, if any had a backslash.
+    /// Returns the interpretation applied so far, or `None` if no cell had a backslash.
     pub(super) fn used(&self) -> Option<Backslash> {
         self.used
     }
 
-    /// The bytes of a cell; `None`: as they stand.
+    /// Decodes a cell. Returns `None` if its bytes are to be used unchanged.
     pub(super) fn read(&mut self, cell: &[u8]) -> Result<Option<Vec<u8>>, String> {
         if !cell.contains(&b'\\') {
             return Ok(None);
@@ -164,7 +164,7 @@ impl Backslashes {
             },
             (false, false) if !self.is_in_doubt => Ok(Backslash::Escapes),
             (false, false) => Err(format!(
-                "an escape, or a backslash as in a path of Windows or in JSON; {OPTION}"
+                "an escape, or a backslash as in a Windows path or in JSON; {OPTION}"
             )),
             (_, true) => Err(format!(
                 "some backslashes of the file are escapes and others cannot be; {OPTION}"

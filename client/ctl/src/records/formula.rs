@@ -1,7 +1,7 @@
 //! Keeps spreadsheets from evaluating the cells of an exported CSV file.
 //!
-//! A cell that a spreadsheet would take for a formula gets a leading apostrophe. So does a cell that
-//! already looks guarded, which makes the guard reversible.
+//! A cell that a spreadsheet would interpret as a formula gets a leading apostrophe. So does a cell
+//! that already looks guarded, which makes the guard reversible.
 
 const GUARD: u8 = b'\'';
 

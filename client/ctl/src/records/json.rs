@@ -1,4 +1,5 @@
-//! Records as JSON objects: `{"key":"a","value":"b"}`, those of other tools, and those we write.
+//! Reads and writes records as JSON objects, such as `{"key":"a","value":"b"}`. Also reads the
+//! objects of other tools.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,10 +13,11 @@ use super::{Columns, Moment, Parts, Wrong, unknown_names};
 /// Fields that a record may have.
 const FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "expires_at"];
 
-/// What `etcdctl` tells of a key beside these. A lease is not among them: it makes the key expire.
+/// The metadata fields that `etcdctl` adds to a key, which are ignored. `lease` is excluded,
+/// because it makes the key expire.
 const ETCD_FIELDS: [&str; 3] = ["create_revision", "mod_revision", "version"];
 
-/// An object, its values as they stand in the file: no number changes its spelling.
+/// A JSON object whose values are kept verbatim, so that numbers keep their formatting.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object(pub(super) Vec<(String, Box<RawValue>)>);
 
@@ -51,7 +53,7 @@ impl Serialize for Object {
     }
 }
 
-/// An object of strings, in this order.
+/// Serializes string fields as a JSON object, in the given order.
 pub(super) fn object(fields: &[(&str, &str)]) -> Vec<u8> {
     let field = |(name, text): &(&str, &str)| {
         let text = serde_json::value::to_raw_value(text).expect("a string is JSON");
@@ -60,13 +62,13 @@ pub(super) fn object(fields: &[(&str, &str)]) -> Vec<u8> {
     serde_json::to_vec(&Object(fields.iter().map(field).collect())).expect("strings are JSON")
 }
 
-/// The names of an object's fields.
+/// Returns the names of an object's fields.
 pub(super) fn names(line: &[u8]) -> Result<Vec<String>, serde_json::Error> {
     let object: Object = serde_json::from_slice(line)?;
     Ok(object.0.into_iter().map(|(name, _)| name).collect())
 }
 
-/// Reads a line.
+/// Parses one line as a record.
 pub(super) fn parse(line: &[u8], columns: &Columns) -> Result<Parts, Wrong> {
     let object: Object = serde_json::from_slice(line).map_err(|error| {
         let (what, column) = syntax(&error);
@@ -80,7 +82,7 @@ pub(super) fn parse(line: &[u8], columns: &Columns) -> Result<Parts, Wrong> {
     object.parts(columns)
 }
 
-/// What is wrong, and in which column.
+/// Returns the message and the column of a syntax error.
 pub(super) fn syntax(error: &serde_json::Error) -> (String, u64) {
     let text = error.to_string();
     let what = text.split(" at line ").next().unwrap_or(&text).to_owned();
@@ -103,7 +105,7 @@ impl Object {
         })
     }
 
-    /// Key, value and expiry, as `columns` say.
+    /// Extracts the key, value and expiry from the fields that `columns` selects.
     pub(super) fn parts(&self, columns: &Columns) -> Result<Parts, Wrong> {
         let from_etcd = columns.key.is_none()
             && ETCD_FIELDS[..2]
@@ -152,14 +154,14 @@ impl Object {
         })
     }
 
-    /// The bytes of `key` or `key_base64`, of `value` or `value_base64`.
+    /// Returns the bytes of the field `name` (`key` or `value`) or of its `_base64` variant.
     fn standard(&self, name: &str, from_etcd: bool) -> Result<Vec<u8>, Wrong> {
         let name_base64 = format!("{name}_base64");
         match (self.get(name)?, self.get(&name_base64)?) {
             (Some(text), None) if from_etcd => decode(name, &string(name, text)?),
             (Some(text), None) => Ok(string(name, text)?.into_bytes()),
             (None, Some(text)) => decode(&name_base64, &string(&name_base64, text)?),
-            // It leaves out an empty value.
+            // `etcdctl` omits empty values.
             (None, None) if from_etcd && name == "value" => Ok(Vec::new()),
             (None, None) => Err(format!(
                 "no {name}; give {name} or {name}_base64, a string, or name a field with --{name}"
@@ -196,7 +198,7 @@ fn no_text(name: &str, raw: &RawValue) -> Wrong {
     format!("{name} is {kind}; give a string").into()
 }
 
-/// A string's text; anything else as it stands.
+/// Returns the text of a string, or the verbatim JSON of any other value.
 fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, Wrong> {
     match raw.get().starts_with('"') {
         true => string("it", raw).map(String::into_bytes),
@@ -204,8 +206,8 @@ fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, Wrong> {
     }
 }
 
-/// One record as we write it. Of key and key_base64 exactly one is given, of value and value_base64
-/// too.
+/// A record in JSON output. The key appears as either `key` or `key_base64`, and the value as
+/// either `value` or `value_base64`.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct WrittenRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -221,7 +223,7 @@ pub(crate) struct WrittenRecord {
 }
 
 impl WrittenRecord {
-    /// A record without a value is a key alone.
+    /// Creates a record. If `value` is `None`, both value fields are omitted.
     pub(crate) fn new(
         key: &[u8],
         value: Option<&[u8]>,
@@ -239,13 +241,13 @@ impl WrittenRecord {
     }
 }
 
-/// Appends a line without its end.
+/// Appends a JSON line without a line ending.
 pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<Moment>) {
     let record = WrittenRecord::new(key, Some(value), expires_at);
     serde_json::to_writer(line, &record).expect("strings are written into memory");
 }
 
-/// The bytes as text, or else in base64.
+/// Returns the bytes as text if they are valid UTF-8, and as base64 otherwise.
 fn text(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) => (Some(text.to_owned()), None),

@@ -1,5 +1,5 @@
-//! How the records of a file are written, by its first lines: JSON or a table, what separates the
-//! columns, whether cells are quoted, whether the first line names the columns.
+//! Detects a file's layout from its first lines: JSON or a table, the column separator, quoting,
+//! and the presence of a header row.
 
 use serde::de::IgnoredAny;
 
@@ -9,52 +9,53 @@ use super::lines::without_end;
 use super::names::FirstRow;
 use super::{Choices, RecordFormat, csv, json};
 
-/// Rows that are looked at.
+/// Maximum number of rows to inspect.
 const ROWS_MAX: usize = 1_000;
 
 /// The beginning of a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head<'a> {
     pub(super) text: &'a [u8],
-    /// There is no more.
+    /// Whether `text` is the entire file.
     pub(super) is_whole: bool,
 }
 
-/// How records are written.
+/// The layout of the records in a file.
 #[derive(Clone, Debug)]
 pub(super) enum Layout {
-    /// A JSON object a line.
+    /// One JSON object per line.
     JsonLines,
-    /// JSON over many lines: objects, an array of them, or what `etcdctl` prints.
+    /// Multi-line JSON: objects, an array of objects, or the output of `etcdctl`.
     JsonDocument,
     /// Rows of cells.
     Table(Table),
 }
 
-/// How a table is written.
+/// The layout of a table.
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     pub(super) separator: u8,
-    /// Cells may stand in quotes.
+    /// Whether cells may be quoted.
     pub(super) quoted: bool,
-    /// Quotes were seen neither way: a cell that needs them is still to be refused.
+    /// Whether the first lines gave no evidence about quoting. If so, a later cell that needs its
+    /// quotes is rejected as ambiguous.
     pub(super) quotes_unknown: bool,
-    /// The first row names the columns.
+    /// Whether the first row names the columns.
     pub(super) has_header: bool,
-    /// Rows before the first: Excel's `sep=;`.
+    /// Number of lines that precede the table, such as Excel's `sep=;`.
     pub(super) rows_skipped: usize,
     pub(super) backslashes: Backslashes,
-    /// The header is that of `export`, so cells may be guarded against evaluation as formulas.
+    /// Whether the header is that of `export`, in which case cells may have formula guards.
     pub(super) has_guards: bool,
-    /// Set if the first row is read as a record and looks like column names.
+    /// A warning, set if the first row is read as a record but looks like column names.
     pub(super) header_warning: Option<String>,
 }
 
 impl Layout {
-    /// By the beginning of a file.
+    /// Detects the layout from the beginning of a file.
     ///
     /// # Errors
-    /// What is in doubt, and which option decides.
+    /// If the layout is ambiguous, returns a message that names the option that resolves it.
     pub(super) fn of(head: Head<'_>, choices: &Choices) -> Result<Layout, String> {
         let text = head.text;
         let is_json = match choices.format {
@@ -71,7 +72,7 @@ impl Layout {
     }
 }
 
-/// The text behind a first line that is no row of a table, like a comment.
+/// Returns the text after the first line, if that line has no tab and so may be a comment.
 fn behind_remark(head: &[u8]) -> &[u8] {
     let mut lines = head.splitn(2, |byte| *byte == b'\n');
     match (lines.next(), lines.next()) {
@@ -80,9 +81,9 @@ fn behind_remark(head: &[u8]) -> &[u8] {
     }
 }
 
-/// Whether a text begins as JSON records do. `{user}:1` is a key.
+/// Returns whether `text` starts like JSON records, as opposed to a key such as `{user}:1`.
 pub(super) fn looks_like_json(text: &[u8]) -> bool {
-    // A tab is behind a key of spaces.
+    // Do not skip tabs: a tab may follow a key that consists of spaces.
     let blank = |byte: &u8| matches!(byte, b' ' | b'\n' | b'\r');
     let start = text.iter().take_while(|byte| blank(byte)).count();
     let text = &text[start..];
@@ -92,7 +93,7 @@ pub(super) fn looks_like_json(text: &[u8]) -> bool {
         [b'[', rest @ ..] => matches!(inner(rest), None | Some(b'{' | b']')),
         _ => false,
     };
-    // A whole value and then a tab: a key.
+    // A complete JSON value followed by a tab is a TSV key.
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
     begins
@@ -101,7 +102,8 @@ pub(super) fn looks_like_json(text: &[u8]) -> bool {
             && !line[values.byte_offset()..].trim_ascii().is_empty())
 }
 
-/// Whether JSON records are no lines: an array, an object over many lines, or one with `kvs`.
+/// Returns whether the JSON is not line-delimited: an array, a multi-line object, or an object with
+/// `kvs`.
 fn is_document(head: &[u8]) -> bool {
     let text = head.trim_ascii_start();
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
@@ -192,7 +194,7 @@ impl Table {
         Ok(table)
     }
 
-    /// "CSV separated by `;`, the first row names the columns".
+    /// Describes the layout, as in "CSV separated by `;`, the first row names the columns".
     pub(super) fn describe(&self) -> String {
         let mut told = match self.separator {
             b'\t' => "TSV".to_owned(),
@@ -209,13 +211,14 @@ impl Table {
     }
 }
 
-/// The first row names the columns if an option says so or names one, or if it has `key` and `value`.
+/// Returns whether the first row is a header. Without `--header`, it is one if an option names a
+/// column or the row contains `key` and `value`.
 fn has_header(cells: &Cells, choices: &Choices) -> bool {
     let named = choices.columns.key.is_some() || !choices.columns.values.is_empty();
     choices.header.unwrap_or(named || names_record(cells))
 }
 
-/// Whether there are `key` and `value` among the cells.
+/// Returns whether the cells include both `key` and `value`.
 fn names_record(cells: &Cells) -> bool {
     let has = |name: &str| {
         cells.iter().any(|cell| {
@@ -227,7 +230,7 @@ fn names_record(cells: &Cells) -> bool {
     has("key") && has("value")
 }
 
-/// Rows at the beginning of a text. The last is left out if it may go on.
+/// An iterator over the first rows of a text. Omits the last row if it may be incomplete.
 struct Rows<'a> {
     rest: &'a [u8],
     is_whole: bool,
@@ -271,7 +274,8 @@ impl<'a> Iterator for Rows<'a> {
     }
 }
 
-/// Whether the first tab of a row stands in quotes if commas or semicolons separate the columns.
+/// Returns whether a row's first tab is inside quotes when the row is read as comma- or
+/// semicolon-separated.
 pub(super) fn is_tab_quoted(row: &[u8]) -> bool {
     let before = row.split(|byte| *byte == b'\t').next().unwrap_or_default();
     [b',', b';'].into_iter().any(|separator| {
@@ -280,13 +284,13 @@ pub(super) fn is_tab_quoted(row: &[u8]) -> bool {
     })
 }
 
-/// What separates the columns: a tab if all rows have one outside of quotes, else what gives all rows
-/// as many cells, else what there is most of.
+/// Detects the column separator. Prefers a tab if every row has one outside quotes, then a
+/// separator that gives all rows the same number of cells, then the most frequent separator.
 fn separator(head: Head<'_>, format: Option<RecordFormat>) -> Result<u8, String> {
     let widths = |separator| -> Vec<usize> {
         let row = |row: &[u8]| {
             let mut quoting = Quoting::default();
-            // What follows quotes wrongly is told when the row is read.
+            // Invalid quoting is reported later, when the row is read.
             let _ = quoting.go_on(row, separator);
             quoting.separators
         };
@@ -339,8 +343,9 @@ impl Quotes {
         self == Quotes::Known(true)
     }
 
-    /// Cells that need their quotes prove it, as do rows where every cell has them; a quote that no
-    /// writer would leave so proves the contrary. `"text"` alone may be a JSON value.
+    /// Detects quoting. Cells that need their quotes prove it, as do rows in which every cell is
+    /// quoted. A quote that no CSV writer would produce disproves it. A lone `"text"` proves
+    /// nothing, because it may be a JSON value.
     fn of(head: Head<'_>) -> Result<Quotes, String> {
         let (mut needed, mut bare) = (false, false);
         let (mut cells, mut cells_quoted) = (0, 0);

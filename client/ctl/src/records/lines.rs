@@ -1,4 +1,4 @@
-//! Lines of a text, bounded in length.
+//! Reads text line by line, with a limit on the line length.
 
 use std::io::{BufRead, Read};
 
@@ -6,17 +6,17 @@ use tinykv_keys::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Problem;
 
-/// Bytes of a record in a file at most: JSON may need six (`\u0001`) for one.
+/// Maximum size of a record in a file, in bytes. JSON may need six bytes (`\u0001`) to encode one.
 pub(super) const RECORD_BYTES_MAX: usize = 6 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) + 1024;
 
-/// An input, line by line.
+/// A line-by-line reader.
 pub(super) struct Lines<R> {
     pub(super) input: R,
-    /// Number of the last line read, from 1.
+    /// The 1-based number of the last line read.
     pub(super) number: u64,
     /// Bytes read so far.
     pub(super) bytes: u64,
-    /// The rest of the last line is still to be left out.
+    /// Whether the rest of an oversized line must still be skipped.
     is_inside: bool,
 }
 
@@ -30,9 +30,10 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Appends the next line with its end; false when there is none.
+    /// Appends the next line, including its line ending. Returns `false` at the end of the input.
     ///
-    /// Of a line that makes `text` too long the rest is left out by the next call.
+    /// If the line makes `text` too long, returns an error, and the next call skips the rest of
+    /// that line.
     pub(super) fn append(&mut self, text: &mut Vec<u8>) -> Result<bool, Problem> {
         if self.is_inside {
             self.skip_line()?;
@@ -75,7 +76,7 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// A line without its end.
+/// Strips the line ending from a line.
 pub(super) fn without_end(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)

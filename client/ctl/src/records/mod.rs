@@ -1,4 +1,4 @@
-//! Files of records: what `import` reads, and what `export` and `scan` write.
+//! The record file formats that `import` reads and that `export` and `scan` write.
 //!
 //! The reader decompresses the input ([`container`]), converts it to UTF-8 ([`encoding`]) and detects
 //! the format from its start ([`layout`]). It then parses lines ([`lines`]), rows ([`table`], [`cells`],
@@ -7,7 +7,7 @@
 //!
 //! The output of [`writer`] ([`tsv`], [`csv`], [`json`]) is unambiguous, and reading it restores every byte.
 //!
-//! Memory holds one record, which is limited, and the first megabyte.
+//! The reader keeps only the first megabyte of the file and one size-limited record in memory.
 
 mod cells;
 mod columns;
@@ -39,52 +39,52 @@ pub(crate) use moment::Moment;
 pub(crate) use reader::{Outcome, Patience, Reader};
 pub(crate) use writer::{FileFormat, Writer};
 
-/// How records stand in a file.
+/// The format of the records in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum RecordFormat {
-    /// A line each: key, tab, value.
+    /// One record per line: key, tab, value.
     Tsv,
-    /// A row each, separated by commas or semicolons, below the names of the columns.
+    /// A header row, then one record per row, separated by commas or semicolons.
     Csv,
     /// JSON objects with key and value, or key_base64 and value_base64.
     #[value(alias = "json", alias = "ndjson")]
     Jsonl,
 }
 
-/// Appends a line of a TSV file without its end.
+/// Appends a TSV line without a line ending.
 pub(crate) fn write_line(line: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     tsv::write(line, key, value, None);
 }
 
-/// What options say about a file; what they leave open, the file tells.
+/// The format options given by the user. Unset options are detected from the file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Choices {
     pub(crate) format: Option<RecordFormat>,
     pub(crate) encoding: Option<TextEncoding>,
     pub(crate) separator: Option<u8>,
-    /// Cells may stand in quotes.
+    /// Whether cells may be quoted.
     pub(crate) quotes: Option<bool>,
     pub(crate) escapes: Option<Backslash>,
-    /// The first row names the columns.
+    /// Whether the first row names the columns.
     pub(crate) header: Option<bool>,
-    /// Keep the apostrophes that `export` puts before formulas.
+    /// Whether to keep the apostrophes that `export` puts before formulas.
     pub(crate) keeps_guards: bool,
     pub(crate) columns: Columns,
 }
 
-/// Which columns of a table, or fields of JSON, make up a record.
+/// The table columns or JSON fields that make up a record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Columns {
-    /// `key` if left out.
+    /// The key's column; `key` by default.
     pub(crate) key: Option<String>,
-    /// `value` if there are none; several become one JSON object.
+    /// The value's columns; `value` by default. Several columns are combined into one JSON object.
     pub(crate) values: Vec<String>,
-    /// Leave out those that are not known instead of refusing the record.
+    /// Whether to ignore unknown columns instead of rejecting the record.
     pub(crate) ignore_others: bool,
 }
 
 impl Columns {
-    /// Whether a column is asked for by name.
+    /// Returns whether the column `name` is explicitly selected for the key or the value.
     fn takes(&self, name: &str) -> bool {
         self.key.as_deref() == Some(name) || self.values.iter().any(|value| value == name)
     }
@@ -93,27 +93,27 @@ impl Columns {
 /// One record of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// Its line, from 1.
+    /// The 1-based line number.
     pub(crate) line: u64,
-    /// Checked against the limits.
+    /// The key, already checked against the size limits.
     pub(crate) key: Bytes,
-    /// Checked against the limits.
+    /// The value, already checked against the size limit.
     pub(crate) value: Bytes,
-    /// When it ends to exist.
+    /// The expiry time, if any.
     pub(crate) expires_at: Option<Moment>,
-    /// Bytes of the text it took.
+    /// Size of the record in the input text, in bytes.
     pub(crate) text_bytes: usize,
 }
 
-/// What is wrong with a file, and what would be right.
+/// An error in a file, with its location and advice on fixing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
-    /// From 1.
+    /// The 1-based line number.
     pub(crate) line: u64,
-    /// From 1: of a table the column, of JSON the character.
+    /// The 1-based column of a table, or the character position in JSON.
     pub(crate) column: Option<u64>,
     pub(crate) what: String,
-    /// What comes after it cannot be read.
+    /// Whether the rest of the file cannot be read.
     pub(crate) is_last: bool,
 }
 
@@ -134,7 +134,7 @@ impl Problem {
         }
     }
 
-    /// The input fails.
+    /// Creates a fatal problem from a read error.
     fn ended(line: u64, error: &std::io::Error) -> Problem {
         Problem::last(line, format!("cannot be read: {error}"))
     }
@@ -149,7 +149,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A problem whose line is still to be added.
+/// A problem that has no line number yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Wrong {
     column: Option<u64>,
@@ -157,7 +157,7 @@ struct Wrong {
 }
 
 impl Wrong {
-    /// In a column of a table, from 0.
+    /// Creates a problem in the table column with the 0-based index `at`.
     fn in_column(at: usize, what: String) -> Wrong {
         Wrong {
             column: Some(at as u64 + 1),
@@ -184,7 +184,7 @@ struct Parts {
     expires_at: Option<Moment>,
 }
 
-/// "unknown fields db, ttl; …".
+/// Returns the error message for unknown columns or fields.
 fn unknown_names(what: &str, names: &[&str]) -> String {
     format!(
         "unknown {what} {}; leave them out with --ignore-fields, or name those that make up the \

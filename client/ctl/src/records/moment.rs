@@ -1,25 +1,25 @@
-//! When a record expires.
+//! Expiry times of records.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A moment in UTC, to the millisecond; as text `2026-12-18T17:00:00.000Z`.
+/// A UTC time with millisecond precision, formatted as `2026-12-18T17:00:00.000Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
-    /// Since 1970.
+    /// Milliseconds since the Unix epoch.
     pub(crate) ms: u64,
 }
 
-/// The last one that has four digits for its year.
+/// The last millisecond with a four-digit year.
 const MS_MAX: u64 = 253_402_300_799_999;
 
 impl Moment {
-    /// What is later than the year 9999 is the end of it.
+    /// Creates a moment, clamped to the end of the year 9999.
     pub(crate) fn new(ms: u64) -> Moment {
         Moment { ms: ms.min(MS_MAX) }
     }
 
-    /// By the clock of the machine where the command runs.
+    /// Returns the current time from the local system clock.
     #[expect(
         clippy::disallowed_methods,
         reason = "a file holds moments, stores are told how long a record lives"
@@ -28,13 +28,13 @@ impl Moment {
         Moment::from(SystemTime::now())
     }
 
-    /// So long after a moment.
+    /// Returns this moment plus `time`.
     pub(crate) fn after(self, time: Duration) -> Moment {
         let ms = u64::try_from(time.as_millis()).unwrap_or(MS_MAX);
         Moment::new(self.ms.saturating_add(ms))
     }
 
-    /// The time from an earlier moment to this; `None` if this has come.
+    /// Returns the time from `now` until this moment, or `None` if it is not in the future.
     pub(crate) fn since(self, now: Moment) -> Option<Duration> {
         let left = self.ms.checked_sub(now.ms).filter(|left| *left > 0)?;
         Some(Duration::from_millis(left))

@@ -1,6 +1,6 @@
 //! Detects a first row that looks like column names although nothing declares it a header.
 
-/// Words that name columns more often than they are data.
+/// Words that occur more often as column names than as data.
 const COMMON: [&str; 24] = [
     "address",
     "amount",

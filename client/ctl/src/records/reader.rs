@@ -1,4 +1,4 @@
-//! From a file to its records.
+//! Reads the records of a file.
 
 use std::io::{self, BufReader, Cursor, Read};
 use std::ops::ControlFlow;
@@ -15,10 +15,10 @@ use super::lines::{Lines, without_end};
 use super::table::{Rows, not_utf8};
 use super::{Choices, Parts, Problem, Record, TextEncoding, Wrong, document, json};
 
-/// Bytes by which a file is judged.
+/// Number of leading bytes used to detect the format.
 const HEAD_BYTES: usize = 1 << 20;
 
-/// Bytes read at a time.
+/// Size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
 const ETCD_HAS_MORE: &str = "the file is incomplete: etcd had more keys than it returned (\"more\": true); \
@@ -27,16 +27,16 @@ const ETCD_HAS_MORE: &str = "the file is incomplete: etcd had more keys than it 
 const NO_LINE_END: &str = "the last line has no line end; if the file was cut off, the last value is \
                            incomplete and records are missing";
 
-/// How long the beginning is waited for.
+/// The amount of input to wait for before detecting the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Patience {
-    /// All of it is there: a file.
+    /// Read the full detection buffer. Used for files, whose data is all available.
     Whole,
-    /// It may come bit by bit: a pipe. The first bit has to do.
+    /// Use only the first bytes that arrive. Used for pipes, which may deliver data slowly.
     First,
 }
 
-/// How a file was read.
+/// The detected format of a file, and the warnings from reading it.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// A description of the format.
@@ -45,19 +45,19 @@ pub(crate) struct Outcome {
     pub(crate) warnings: Vec<String>,
 }
 
-/// A file whose beginning was read.
+/// A reader for a file whose format has been detected.
 pub(crate) struct Reader {
     input: BufReader<Box<dyn Read + Send>>,
     compression: Option<Compression>,
     encoding: &'static Encoding,
     layout: Layout,
     choices: Choices,
-    /// The beginning, as UTF-8.
+    /// The beginning of the file, converted to UTF-8.
     head: Vec<u8>,
 }
 
 impl Reader {
-    /// Reads the beginning and tells how the records are written.
+    /// Reads the beginning of the input and detects its format.
     pub(crate) fn open(
         input: impl Read + Send + 'static,
         patience: Patience,
@@ -120,8 +120,8 @@ impl Reader {
         })
     }
 
-    /// Gives each record to `each`, and each problem, until that breaks off; then tells how the file
-    /// was read. The flag says that the next record may have to be waited for.
+    /// Passes each record or problem to `each` until it returns `Break`, and returns the format and
+    /// any warnings. The flag passed to `each` is true if reading the next record may block.
     pub(crate) fn run(
         self,
         mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
@@ -157,7 +157,7 @@ impl Reader {
                     Ok(Extent::Whole) => {}
                     Ok(Extent::Limited) => warnings.push(ETCD_HAS_MORE.to_owned()),
                     Err(problem) => {
-                        // Nothing comes after it.
+                        // Reading ends here, so the callback's result does not matter.
                         let _ = each(Err(problem), false);
                     }
                 }
@@ -188,7 +188,7 @@ impl Reader {
     }
 }
 
-/// What the file begins with, and whether that is all of it.
+/// Reads the beginning of the input. Also returns whether that is the entire input.
 fn beginning(input: &mut impl Read, patience: Patience) -> io::Result<(Vec<u8>, bool)> {
     let mut head = vec![0; HEAD_BYTES];
     let mut length = 0;
@@ -208,7 +208,7 @@ fn beginning(input: &mut impl Read, patience: Patience) -> io::Result<(Vec<u8>, 
     Ok((head, false))
 }
 
-/// Lines that end with a return alone, as old Macs wrote them.
+/// A reader that converts bare carriage returns, the line endings of classic Mac OS, to newlines.
 struct ReturnEnds<R>(R);
 
 impl<R: Read> Read for ReturnEnds<R> {
@@ -258,7 +258,8 @@ fn json_lines(
     }
 }
 
-/// Returns false if the last record has no line end.
+/// Passes each row's record or problem to `each`. Returns `false` if the last record has no line
+/// ending.
 fn table_rows(
     mut lines: Lines<Input>,
     rows: &mut Rows,
@@ -267,7 +268,7 @@ fn table_rows(
     let mut row = Vec::new();
     let mut has_end = true;
     for _ in 0..rows.table().rows_skipped {
-        // What is wrong with it shows in the next line.
+        // Any error here surfaces when the next line is read.
         let _ = lines.append(&mut row);
     }
     loop {
@@ -299,7 +300,8 @@ fn table_rows(
     has_end
 }
 
-/// Appends a row, which has several lines if a quoted cell has; false when there is none.
+/// Appends the next row, which spans several lines if a quoted cell does. Returns `false` at the
+/// end of the input.
 fn append_row(lines: &mut Lines<Input>, rows: &Rows, row: &mut Vec<u8>) -> Result<bool, Problem> {
     let number = lines.number + 1;
     let mut quoting = Quoting::default();

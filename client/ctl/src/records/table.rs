@@ -1,4 +1,4 @@
-//! The rows of a table, one by one.
+//! Converts the rows of a table into records, one at a time.
 
 use super::cells::{Cells, Quoting};
 use super::columns::Plan;
@@ -7,25 +7,25 @@ use super::layout::Table;
 use super::tsv::EXPIRES_AT;
 use super::{Choices, Columns, Moment, Parts, TextEncoding, Wrong, formula};
 
-/// What a row needs from the rows before.
+/// The parser state carried from one row to the next.
 pub(super) struct Rows {
     table: Table,
     columns: Columns,
     cells: Cells,
-    /// Known once the first row is read.
+    /// The column mapping, known once the first row is read.
     plan: Option<Plan>,
-    /// The first row names no columns that make a record.
+    /// Whether the columns of the first row could not be mapped to a record.
     is_lost: bool,
-    /// Bytes that are no text belong to keys and values.
+    /// Whether keys and values may contain bytes that are not valid UTF-8.
     is_binary: bool,
     /// The number of cells whose formula guard was removed.
     pub(super) unguarded: u64,
 }
 
 impl Rows {
-    /// `head` is the beginning of the file.
+    /// Creates a parser. `head` is the beginning of the file.
     pub(super) fn new(table: Table, head: &[u8], choices: &Choices) -> Rows {
-        // Text in another encoding has no control characters; binary values do.
+        // Control characters distinguish binary values from text in another encoding.
         let is_control = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r');
         let has_controls = head.iter().any(is_control);
         Rows {
@@ -40,7 +40,7 @@ impl Rows {
         }
     }
 
-    /// Whether no row can be read any more.
+    /// Returns whether no further rows can be read.
     pub(super) fn is_lost(&self) -> bool {
         self.is_lost
     }
@@ -49,12 +49,12 @@ impl Rows {
         &self.table
     }
 
-    /// Whether backslashes were read as escapes.
+    /// Returns whether backslashes were read as escapes.
     pub(super) fn has_escapes(&self) -> bool {
         self.table.backslashes.used() == Some(Backslash::Escapes)
     }
 
-    /// Goes on with a row that may continue in the next line.
+    /// Returns whether `row` ends inside quotes and therefore continues on the next line.
     pub(super) fn is_open(&self, quoting: &mut Quoting, row: &[u8]) -> Result<bool, Wrong> {
         if !self.table.quoted {
             return Ok(false);
@@ -69,7 +69,8 @@ impl Rows {
         })
     }
 
-    /// The record of a row, which ends with a newline alone; `None` for a blank row and the names.
+    /// Parses a row, which must end with a bare newline. Returns `None` for a blank row or the
+    /// header.
     pub(super) fn read(&mut self, row: &[u8]) -> Result<Option<Parts>, Wrong> {
         let line = row.strip_suffix(b"\n").unwrap_or(row);
         if line.iter().all(|byte| *byte == b' ') {
@@ -124,7 +125,7 @@ impl Rows {
         Ok(Some(parts))
     }
 
-    /// What the first row says about the columns.
+    /// Derives the column mapping from the first row.
     fn plan(&self) -> Result<Plan, Wrong> {
         let named = self.columns.key.is_some() || !self.columns.values.is_empty();
         let names: Vec<String> = match self.table.has_header {
@@ -132,7 +133,7 @@ impl Rows {
                 let name = |cell: &[u8]| String::from_utf8_lossy(cell).into_owned();
                 self.cells.iter().map(name).collect()
             }
-            // By their numbers.
+            // Without a header, columns are selected by number.
             false if named => (1..=self.cells.len()).map(|n| n.to_string()).collect(),
             false => return Ok(Plan::plain()),
         };
@@ -148,7 +149,7 @@ impl Rows {
         Ok(())
     }
 
-    /// A cell that is quoted though no other was so far.
+    /// Rejects a quoted cell as ambiguous if the first lines gave no evidence about quoting.
     fn check_cell(&self, at: usize, cell: &[u8]) -> Result<(), Wrong> {
         if !self.table.quotes_unknown || !cell.starts_with(b"\"") {
             return Ok(());
@@ -199,7 +200,7 @@ impl Rows {
     }
 }
 
-/// What is wrong with bytes that are no text.
+/// Returns the error message for invalid UTF-8.
 pub(super) fn not_utf8(text: &[u8], error: std::str::Utf8Error) -> String {
     let at = error.valid_up_to();
     match error.error_len() {

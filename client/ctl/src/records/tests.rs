@@ -1,4 +1,4 @@
-//! Files as people, spreadsheets and other programs write them, and what we write ourselves.
+//! Tests with files written by people, spreadsheets, other programs and `export`.
 
 use std::io::Cursor;
 use std::ops::ControlFlow;
@@ -12,7 +12,7 @@ const FORMATS: [RecordFormat; 3] = [RecordFormat::Tsv, RecordFormat::Csv, Record
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Records and problems of a file.
+/// Returns the records and problems of a file.
 fn read(file: &[u8], choices: &Choices) -> (Vec<Record>, Vec<String>) {
     let (mut records, mut problems) = (Vec::new(), Vec::new());
     let reader = Reader::open(Cursor::new(file.to_vec()), Patience::Whole, choices);
@@ -71,7 +71,7 @@ fn written(format: RecordFormat, records: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<u
     Ok(file)
 }
 
-/// Texts that are read in another way where nothing is done about it.
+/// Generates texts that would be misread unless the writer escapes them.
 fn awkward() -> impl Strategy<Value = Vec<u8>> {
     let words = prop::sample::select(vec![
         "key",
@@ -112,7 +112,7 @@ fn records() -> impl Strategy<Value = Pairs> {
     prop::collection::vec((awkward(), value), 1..6)
 }
 
-/// As version 0.1 wrote it: four escapes, all other bytes as they stand.
+/// Encodes records as version 0.1 did: four escapes, and all other bytes unchanged.
 fn written_at_first(records: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let escape = |bytes: &[u8]| -> Vec<u8> {
         let escape = |byte: &u8| match byte {
@@ -130,7 +130,7 @@ fn written_at_first(records: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     records.iter().flat_map(line).collect()
 }
 
-/// The same cases each time.
+/// Returns a configuration with a fixed seed, so that every run tests the same cases.
 fn config() -> ProptestConfig {
     ProptestConfig {
         rng_seed: RngSeed::Fixed(17),
@@ -142,8 +142,8 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// Exports of version 0.1 are read as they were, or refused where they are in doubt. Cells that
-    /// begin with a quote are left out here: they look like those of a spreadsheet.
+    /// Exports of version 0.1 are read back unchanged, or rejected if ambiguous. Cells that start
+    /// with a quote are excluded, because they look like a spreadsheet's quoted cells.
     #[test]
     fn what_was_written_at_first_is_read_or_refused(records in records()) {
         let behind = |bytes: Vec<u8>| [b"/".to_vec(), bytes].concat();
@@ -154,7 +154,7 @@ proptest! {
         prop_assert!(read == records || !problems.is_empty(), "{}", file.escape_ascii());
     }
 
-    /// Whatever is stored comes back, and no option is needed.
+    /// Any record survives a round trip without options.
     #[test]
     fn what_is_written_is_read(records in records()) {
         for format in FORMATS {
@@ -169,7 +169,8 @@ proptest! {
         }
     }
 
-    /// In another encoding too, with and without a byte-order mark, and with the line ends of Windows.
+    /// Records also survive re-encoding, with or without a byte-order mark, and Windows line
+    /// endings.
     #[test]
     fn what_is_saved_again_is_read(records in records(), big in any::<bool>(), mark in any::<bool>()) {
         for format in [RecordFormat::Tsv, RecordFormat::Jsonl] {
@@ -196,7 +197,7 @@ proptest! {
     }
 }
 
-/// What the exports of version 0.1 hold: four escapes, all other bytes as they stand.
+/// Exports of version 0.1 use four escapes and leave all other bytes unchanged.
 #[test]
 fn exports_of_the_first_version_are_read() {
     let value = b"\x01\xff\"\\t\\n\\r\\\\";

@@ -1,5 +1,5 @@
-//! Key, tab, value, as `export` and `scan` write them: text whatever the bytes are, and never in
-//! doubt when it is read again.
+//! Writes the TSV lines of `export` and `scan`: key, tab, value. The output is always text,
+//! whatever the bytes, and is unambiguous when read back.
 
 use super::Moment;
 use super::cells::Quoting;
@@ -7,13 +7,13 @@ use super::escapes::{Evidence, weigh};
 use super::layout::{is_tab_quoted, looks_like_json};
 use crate::text;
 
-/// Before the moment in a third cell.
+/// The prefix of the expiry time in the optional third cell.
 pub(super) const EXPIRES_AT: &[u8] = b"expires_at=";
 
-/// What makes a first row one of names.
+/// The column names that make a first row a header.
 const NAMES: [&str; 4] = ["key", "value", "key_base64", "value_base64"];
 
-/// Appends a line without its end.
+/// Appends a line without a line ending.
 pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<Moment>) {
     let (key, value) = (key_cell(key), value_cell(value));
     let pair = format!("{key}\t{value}");
@@ -28,8 +28,8 @@ pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Op
     }
 }
 
-/// A key that would be taken for a quoted cell, for JSON, for the name of a column or for a
-/// byte-order mark begins with `\xNN`.
+/// Encodes a key. Its first character is escaped as `\xNN` if the key could be mistaken for a
+/// quoted cell, JSON, a column name or a byte-order mark.
 fn key_cell(key: &[u8]) -> String {
     let cell = certain(key);
     let is_other = cell.starts_with(['"', '\u{feff}'])
@@ -52,13 +52,13 @@ fn value_cell(value: &[u8]) -> String {
     }
 }
 
-/// Escapes that are not taken for a path of Windows or for JSON.
+/// Escapes `bytes` so that the result cannot be mistaken for a Windows path or for JSON.
 fn certain(bytes: &[u8]) -> String {
     let cell = text::escaped(bytes);
     if weigh(cell.as_bytes()) != Evidence::Doubt {
         return cell;
     }
-    // The first backslash of each pair begins an escape; none of these makes a new pair.
+    // The first backslash of each pair starts an escape, and no replacement creates a new pair.
     cell.replace("\\\\", "\\x5c")
         .replace("\\t", "\\x09")
         .replace("\\n", "\\x0a")

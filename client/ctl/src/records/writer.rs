@@ -1,4 +1,4 @@
-//! Writes records in the format that the options and the file's name ask for.
+//! Writes records in the format selected by the options and the file name.
 
 use std::path::Path;
 
@@ -21,10 +21,10 @@ pub(crate) struct FileFormat {
 }
 
 impl FileFormat {
-    /// Chooses the format by the file's extensions, in any letter case, and by `--records`.
+    /// Chooses the format from the file's extensions (case-insensitive) and `--records`.
     ///
     /// # Errors
-    /// The extension names another format than the file would have.
+    /// Fails if the extension denotes an unsupported format or conflicts with `--records`.
     pub(crate) fn choose(
         file: Option<&Path>,
         asked: Option<RecordFormat>,
@@ -95,7 +95,7 @@ impl Writer {
     /// Appends a record.
     ///
     /// # Errors
-    /// The format cannot hold the record.
+    /// Fails if the format cannot represent the record.
     pub(crate) fn add(
         &mut self,
         text: &mut Vec<u8>,

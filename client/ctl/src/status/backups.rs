@@ -1,4 +1,4 @@
-//! The schedule of backups and their latest results.
+//! The backup schedule and the latest backup results.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub(crate) struct Backups {
     schedule: Option<Schedule>,
     completed_age_ms: Option<u64>,
     verified_age_ms: Option<u64>,
-    /// Why the last backup failed.
+    /// The error of the last backup, if it failed.
     pub(crate) error: Option<String>,
 }
 

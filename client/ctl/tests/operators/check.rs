@@ -1,16 +1,17 @@
-//! Replicas compared, against a store that is a fake: it leads every region.
+//! Tests `check` against a fake store that leads every region.
 
 use tinykv_proto::check::check_server::{Check, CheckServer};
 use tinykv_proto::check::{self as pb, CheckRegionRequest, CheckRegionResponse, Refusal};
 
 use super::*;
 
-/// What the store answers about each region.
+/// The fake store's scripted responses.
 #[derive(Clone, Default)]
 struct Store {
-    /// By region: the sums of the replicas on stores 2, 3 and 4; 0 of one that tells nothing.
+    /// For each region, the checksums of the replicas on stores 2, 3 and 4. 0 marks a replica that
+    /// does not respond.
     sums: Arc<Mutex<BTreeMap<u64, [u32; 3]>>>,
-    /// It leads nothing for so many questions.
+    /// Number of requests to reject as if the store were not the leader.
     refusals: Arc<Mutex<u32>>,
 }
 
@@ -59,7 +60,7 @@ impl Check for Store {
     }
 }
 
-/// A cluster whose regions are all led from the store.
+/// Starts a fake cluster in which the fake store leads all regions.
 async fn start() -> (Fake, Store) {
     let mut fake = Fake::start().await;
     let store = Store::default();

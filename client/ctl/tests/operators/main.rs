@@ -1,5 +1,5 @@
-//! The commands for operators, as processes, against a placement driver that is a fake: two
-//! members, of which the second leads.
+//! Runs the operator commands as processes against a fake placement driver with two members, of
+//! which the second is the leader.
 
 mod check;
 mod stores;
@@ -19,28 +19,28 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// What both members share.
+/// The state shared by both fake members.
 #[derive(Debug, Default)]
 struct World {
     members: Vec<String>,
-    /// Orders as they came.
+    /// The operator requests, in the order received.
     orders: Vec<placement::AddOperatorRequest>,
     cancelled: Vec<placement::CancelOperatorRequest>,
-    /// What was asked of stores that leave.
+    /// The drain requests received.
     drains: Vec<placement::Leaving>,
-    /// What was asked of regions that are to be spread.
+    /// The scatter requests received.
     scatters: Vec<placement::ScatterRequest>,
-    /// Refuse the next order with this.
+    /// The message with which to reject the next operator request.
     refusal: Option<&'static str>,
-    /// How often the operator was looked at; it makes a step each time.
+    /// Number of times the operator was polled. It advances one step per poll.
     looks: u32,
-    /// How it ends, and why.
+    /// The operator's final state and outcome message.
     ending: (&'static str, &'static str),
-    /// Looks after which the leader forgets it, as after a fail-over.
+    /// Number of polls after which the leader forgets the operator, as after a failover.
     forgets_after: Option<u32>,
     regions: Vec<placement::RegionStatus>,
     stores: Vec<placement::StoreStatus>,
-    /// The member that comes or goes, and what it will be told to be, the last first.
+    /// The member being added or removed, and the standings to report for it, in reverse order.
     seat: Option<(&'static str, Vec<placement::MemberStanding>)>,
 }
 
@@ -236,7 +236,7 @@ impl Placement for Member {
         }))
     }
 
-    /// A member comes nearer to voting with every look; one that was removed is gone at the second.
+    /// Each poll moves a new member closer to voting. A removed member is gone at the second poll.
     async fn change_members(
         &self,
         request: Request<placement::ChangeMembersRequest>,
@@ -279,7 +279,7 @@ impl Placement for Member {
         }))
     }
 
-    /// One region less is led from it with every look.
+    /// Each poll reports one leader fewer on the store.
     async fn evict_leaders(
         &self,
         request: Request<placement::EvictLeadersRequest>,
@@ -298,7 +298,7 @@ impl Placement for Member {
         }))
     }
 
-    /// One region less is left with every look.
+    /// Each poll reports one remaining region fewer.
     async fn scatter(
         &self,
         request: Request<placement::ScatterRequest>,
@@ -317,7 +317,7 @@ impl Placement for Member {
         }))
     }
 
-    /// It shows what it was told.
+    /// Echoes the labels in the request.
     async fn label_store(
         &self,
         request: Request<placement::LabelStoreRequest>,
@@ -329,7 +329,7 @@ impl Placement for Member {
         }))
     }
 
-    /// Two regions hold keys of the prefix.
+    /// Reports that the prefix spans two regions.
     async fn keep_prefix(
         &self,
         request: Request<placement::KeepPrefixRequest>,
@@ -362,7 +362,7 @@ impl Placement for Member {
         }))
     }
 
-    /// Two regions leave with every look.
+    /// Each poll reports two regions fewer on the store.
     async fn drain(
         &self,
         request: Request<placement::DrainRequest>,
@@ -390,7 +390,7 @@ impl Placement for Member {
     }
 }
 
-/// The fake; its servers end with it.
+/// The fake cluster. Its servers stop when it is dropped.
 struct Fake {
     world: Arc<Mutex<World>>,
     servers: Vec<JoinSet<()>>,
@@ -434,14 +434,14 @@ impl Fake {
         self.world.lock().expect("no panic")
     }
 
-    /// Runs the command line; it is given the member that does not lead.
+    /// Runs `tinykv-ctl` against the member that is not the leader.
     async fn ctl(&self, arguments: &[&str]) -> Ran {
         let member = self.world().members[0].clone();
         ctl(&member, arguments).await
     }
 }
 
-/// How a command ended.
+/// The exit code and output of a command.
 #[derive(Debug)]
 struct Ran {
     code: Option<i32>,

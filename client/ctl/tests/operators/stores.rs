@@ -1,4 +1,4 @@
-//! Stores drained, forgotten and kept from leading; settings.
+//! Tests of store draining, tombstone removal, leader eviction and settings.
 
 use super::*;
 
@@ -106,7 +106,7 @@ async fn prefixes_are_kept_listed_and_released() {
     assert_eq!(kept.out, " PREFIX  REGIONS\n user:   2,4\n", "{kept:?}");
     assert!(kept.err.contains("region merge 2 4"), "{kept:?}");
     let ended = fake.ctl(&["region", "keep", "user:", "--end"]).await;
-    assert_eq!(ended.out, "splits may part all prefixes\n", "{ended:?}");
+    assert_eq!(ended.out, "no prefixes are kept together\n", "{ended:?}");
     let wrong = fake.ctl(&["region", "keep", "--end"]).await;
     assert_eq!(wrong.code, Some(1), "{wrong:?}");
     fake.world().refusal = Some("a prefix has 1 to 1024 bytes");
@@ -195,7 +195,10 @@ async fn a_member_is_added_and_waited_for() {
     assert!(lines[0].starts_with(start), "{lines:?}");
     assert_eq!(
         lines[1..],
-        ["the process of new has not come yet", "new gets the log"]
+        [
+            "the process of new has not joined yet",
+            "new is catching up"
+        ]
     );
     let listed = fake.ctl(&["member", "list"]).await;
     assert!(

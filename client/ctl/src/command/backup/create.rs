@@ -1,4 +1,4 @@
-//! `backup create` and `backup schedule`: a store does the work.
+//! `backup create` and `backup schedule`. The backup itself runs on a store.
 
 use std::time::Duration;
 
@@ -21,29 +21,30 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 pub(in crate::command) struct Create {
     #[command(flatten)]
     place: Url,
-    /// Take the raw keys of all regions at one moment, by pausing their writes for less than 100 ms
+    /// Capture the raw keys of all regions at a single point in time, by pausing writes for less
+    /// than 100 ms
     #[arg(long)]
     one_moment: bool,
-    /// Show the progress until the backup is whole
+    /// Wait until the backup is complete and show the progress
     #[arg(long)]
     wait: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(in crate::command) struct Schedule {
-    /// The place of the backups [default: show the schedule]
+    /// Backup location [default: show the schedule]
     #[arg(requires = "change")]
     url: Option<String>,
-    /// Interval, such as 30m, 6h or 1d; the first backup begins at once
+    /// Interval between backups, such as 30m, 6h or 1d; the first backup starts immediately
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url", group = "change")]
     every: Option<Duration>,
-    /// Number of backups that stay in the place [default: all]
+    /// Number of backups to keep at the location [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "url")]
     keep: Option<u32>,
-    /// As for `backup create`
+    /// Capture the raw keys at a single point in time, as in `backup create`
     #[arg(long, requires = "url")]
     one_moment: bool,
-    /// End the schedule
+    /// Turn off the schedule
     #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment"])]
     off: bool,
 }
@@ -109,7 +110,7 @@ async fn watch(
             return Ok(now);
         } else if timeout.is_some_and(|timeout| begun.elapsed() > timeout) {
             return Err(Failure::Unreachable(format!(
-                "backup {id} is not whole yet, and goes on: see `backup list`"
+                "backup {id} is still running in the background: see `backup list`"
             )));
         } else if !now.waits_for.is_empty() && now.waits_for != waits_for {
             waits_for = now.waits_for;
@@ -148,7 +149,7 @@ impl Schedule {
     }
 }
 
-/// Refuses a place to which the coordinating store cannot write. A store that is away is no reason to refuse.
+/// Fails if the coordinating store cannot write to `url`. An unreachable store is not an error.
 async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     let request = StartRequest {
         url: url.to_owned(),
@@ -161,7 +162,7 @@ async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     }
 }
 
-/// Refuses to end the schedule of another place than the one that is named.
+/// Fails if the current schedule is for a location other than `url`.
 async fn check_scheduled(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     let answer = cluster
         .link()

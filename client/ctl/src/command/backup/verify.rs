@@ -1,4 +1,4 @@
-//! `backup verify`: restores into a temporary playground, and reads everything back.
+//! `backup verify`: restores a backup into a temporary playground and reads every key back.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -35,7 +35,7 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
     };
     let found = playground::temporary(round_trip).await;
     if found.is_err() {
-        // The failure itself is the news for this caller.
+        // Ignore errors in recording the damage: the caller needs the verification error itself.
         let _status_may_miss_it = record_damage(place, backup, &global.link()).await;
     }
     let (found, _) = found?;
@@ -73,7 +73,8 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
     Ok(())
 }
 
-/// Has `status` show a damaged file of the backup, and the schedule write it again soon.
+/// Reports a damaged file of the backup to the placement driver, so that `status` shows it and the
+/// schedule rewrites it soon.
 async fn record_damage(place: &Place, backup: &Manifest, link: &Link) -> Result<(), Failure> {
     let damaged = place.damaged_files().await?;
     let Some(file) = manifest::files(backup).find(|it| damaged.contains(&it.sha256)) else {

@@ -1,48 +1,49 @@
-//! What was found about a region, and how it is shown.
+//! The result of checking a region, and its output format.
 
 use serde::Serialize;
 use tinykv_proto::check::{self as pb, CheckRegionResponse};
 
 use crate::output::{self, Output};
 
-/// What was found about a region.
+/// The result of checking one region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Verdict {
     id: u64,
     result: Found,
-    /// Where in the region's log its replicas were compared; 0: nowhere.
+    /// The log index at which the replicas were compared, or 0 if they were not compared.
     index: u64,
-    /// By peer.
+    /// One entry per peer.
     replicas: Vec<Replica>,
-    /// Why it was not checked at all; else empty.
+    /// The reason the region could not be checked at all; empty otherwise.
     problem: String,
 }
 
-/// In one word.
+/// The overall outcome for a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Found {
-    /// All replicas answered and are equal.
+    /// All replicas responded and are equal.
     Equal,
-    /// Some do not.
+    /// At least one replica differs.
     Different,
-    /// Not all answered; those that did are equal.
+    /// Some replicas did not respond; the others are equal.
     Unchecked,
 }
 
-/// A replica.
+/// The result for one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Replica {
     id: u64,
     store_id: u64,
-    /// Unlike the majority; where there is none, unlike some.
+    /// Whether the replica differs from the majority or, without a majority, from any other
+    /// replica.
     is_different: bool,
     holds: Option<Holds>,
-    /// Why it did not answer; else empty.
+    /// The reason the replica did not respond; empty otherwise.
     problem: String,
 }
 
-/// What a replica holds.
+/// The size and checksum of a replica's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Holds {
     pairs: u64,
@@ -84,7 +85,7 @@ impl Verdict {
         self.result == Found::Equal
     }
 
-    /// All that a reader needs to go on, in one line.
+    /// Returns a one-line description with the details needed to investigate the result.
     fn detail(&self) -> String {
         if self.replicas.is_empty() {
             return self.problem.clone();

@@ -10,7 +10,7 @@ use super::super::{Failure, Global, data};
 use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::records::Moment;
 
-/// The longest wait for the answer to whether keys of the other kind exist.
+/// Timeout for checking whether the range has keys of the other kind (raw or transactional).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Writes the records of a range, and reports whether the range has keys of the other kind.
@@ -51,7 +51,7 @@ pub(super) async fn copy(
         match tokio::time::timeout(PROBE_TIMEOUT, has_other_keys(global, range, kind)).await {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => exported.left_out.push(other.to_owned()),
-            // The user may lack the right to read them, or a lock is in the way.
+            // The user may lack permission to read those keys, or a lock may block the read.
             Ok(Err(_)) | Err(_) => exported.left_out.push(format!("if there are any, {other}")),
         }
     }

@@ -1,4 +1,4 @@
-//! The output of `export`. A file gets its name only when it is complete.
+//! The output of `export`. A file is renamed to its final name only when it is complete.
 
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-/// Where the records go.
+/// The destination of the records.
 pub(super) enum Sink {
     Stdout(io::Stdout),
     /// A pipe or a device.
     Special(File),
-    /// A file beside its final name until it is complete.
+    /// A temporary file in the directory of `path`, renamed when complete.
     Growing {
         file: NamedTempFile,
         path: PathBuf,
@@ -35,7 +35,7 @@ impl Sink {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        // As any new file: what the umask leaves of it.
+        // Use the usual permissions of a new file: 0666, restricted by the umask.
         let file = tempfile::Builder::new()
             .prefix(".export-")
             .permissions(Permissions::from_mode(0o666))
@@ -47,7 +47,7 @@ impl Sink {
         })
     }
 
-    /// All is written: a file is made durable and gets its name.
+    /// Finishes the output. A regular file is synced and renamed to its final name.
     pub(super) fn complete(self) -> io::Result<()> {
         match self {
             Sink::Stdout(mut stdout) => stdout.flush(),
@@ -81,7 +81,7 @@ impl Write for Sink {
         }
     }
 
-    /// [`Sink::complete`] flushes.
+    /// Does nothing, because [`Sink::complete`] flushes the output.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -94,7 +94,7 @@ fn folder(path: &Path) -> &Path {
     }
 }
 
-/// Makes the name of a file durable.
+/// Syncs the directory that contains `path`, to make the file's name durable.
 fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(folder(path))?.sync_all()
 }

@@ -1,4 +1,4 @@
-//! `export --data-dir`: the records of a store that does not run, damaged or not.
+//! `export --data-dir`: exports the records of a stopped store, even a damaged one.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -12,16 +12,16 @@ use crate::output::{self, Output};
 use crate::records::Moment;
 use crate::text::Format;
 
-/// The summary.
+/// The summary of an export from a stopped store.
 #[derive(Debug, Serialize)]
 struct Summary {
     #[serde(flatten)]
     exported: Exported,
-    /// Regions of which the store has a replica.
+    /// Number of regions with a replica on the store.
     regions: usize,
-    /// Entries of logs that were exported without being known to be committed.
+    /// Number of exported log entries that are not known to be committed.
     uncertain_entries: u64,
-    /// Where data is, or may be, missing.
+    /// The damaged locations, where data is or may be missing.
     damage: Vec<Place>,
 }
 
@@ -30,7 +30,7 @@ struct Place {
     file: String,
     offset: u64,
     what: String,
-    /// Only records between these keys are concerned; null: that is not known.
+    /// The first and last key of the affected range, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<[String; 2]>,
 }
@@ -121,7 +121,7 @@ pub(super) fn copy(
     })
 }
 
-/// Says what was exported and what is damaged, which makes the exit code 1.
+/// Prints the summary and any damage. Fails with exit code 1 if there is damage.
 pub(super) fn conclude(
     store: &StoppedStore,
     exported: Exported,

@@ -1,4 +1,4 @@
-//! A file read to its end before anything is written: what would be, and what is wrong.
+//! Validates a whole file before anything is written, and reports its contents and errors.
 
 use std::fmt::Write;
 
@@ -10,23 +10,23 @@ use super::read::{Batch, Told};
 use crate::output::{self, Output};
 use crate::records::{Moment, Problem, WrittenRecord};
 
-/// Records that are shown.
+/// Maximum number of records in the preview.
 const SHOWN_MAX: usize = 10;
 
-/// Characters of a shown record in a table.
+/// Maximum number of characters per record in the table preview.
 const SHOWN_CHARACTERS: usize = 100;
 
-/// Different problems that are told; further ones are counted.
+/// Maximum number of distinct problems to report. Further problems are only counted.
 const PROBLEMS_MAX: usize = 20;
 
-/// What a file holds.
+/// The result of validating a file.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Checked {
     #[serde(flatten)]
     moved: Moved,
-    /// Records that have expired; they are not written.
+    /// Number of expired records, which are not written.
     expired: u64,
-    /// How the file was read.
+    /// A description of the format in which the file was read.
     read_as: String,
     /// Signs that the file is incomplete or was misread.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -34,17 +34,17 @@ pub(super) struct Checked {
     /// The first records.
     first: Vec<WrittenRecord>,
     problems: Vec<Found>,
-    /// Lines that are no records.
+    /// Number of lines that are not valid records.
     wrong: u64,
-    /// The first records, for a table.
+    /// The first records, formatted for table output.
     #[serde(skip)]
     shown: Vec<String>,
-    /// Bytes of the text.
+    /// Size of the text in bytes.
     #[serde(skip)]
     pub(super) text_bytes: u64,
 }
 
-/// A problem, where it is first, and how often.
+/// A problem, with its first location and its number of occurrences.
 #[derive(Debug, Serialize)]
 struct Found {
     line: u64,
@@ -55,7 +55,7 @@ struct Found {
 }
 
 impl Checked {
-    /// Reads to the end.
+    /// Consumes the reader's messages until the end of the input.
     pub(super) async fn read(mut told: mpsc::Receiver<Told>, progress: &Progress) -> Checked {
         let mut checked = Checked::default();
         let now = Moment::now();
@@ -112,7 +112,7 @@ impl Checked {
         }
     }
 
-    /// All problems, a line each; `None` if there are none.
+    /// Returns the problems, one per line, or `None` if there are none.
     pub(super) fn problems(&self) -> Option<String> {
         let mut text = String::new();
         for found in &self.problems {

@@ -1,8 +1,8 @@
-//! What can be said about the file.
+//! The flags that describe the format of the input file.
 
 use crate::records::{Backslash, Choices, Columns, RecordFormat, TextEncoding};
 
-/// An option that is said or left to the file.
+/// The value of a yes-or-no flag that overrides format detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Decision {
     Yes,

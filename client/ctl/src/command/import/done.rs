@@ -1,20 +1,20 @@
-//! How much of the input need not be read again.
+//! Tracks the position from which an interrupted import can resume.
 //!
-//! Batches end in any order. What counts is the records from the first one on without a gap: an
-//! import that was interrupted goes on behind them.
+//! Batches finish in any order. Only the contiguous run of written records at the start of the
+//! input counts, and an interrupted import resumes after it.
 
 use std::collections::BTreeMap;
 
-/// Records at the beginning of the input that are written.
+/// The prefix of the input that is fully written.
 #[derive(Debug, Default)]
 pub(super) struct Done {
     records: u64,
-    /// Runs behind a gap: where each begins, and ends.
+    /// Written ranges that follow a gap, as a map from start to end.
     later: BTreeMap<u64, u64>,
 }
 
 impl Done {
-    /// Those before were written by an earlier import.
+    /// Starts after the first `records` records, which an earlier import wrote.
     pub(super) fn new(records: u64) -> Done {
         Done {
             records,
@@ -26,7 +26,7 @@ impl Done {
         self.records
     }
 
-    /// Records `before..end` are written.
+    /// Marks the records `before..end` as written.
     pub(super) fn add(&mut self, before: u64, end: u64) {
         assert!(before >= self.records, "records were written twice");
         self.later.insert(before, end);

@@ -1,5 +1,4 @@
-//! What became of the records of a batch, over its first sending and those that repeat what was
-//! undetermined.
+//! Tracks the outcome of a batch's records across the first attempt and any resends.
 
 use std::collections::BTreeSet;
 
@@ -10,24 +9,24 @@ use super::super::Failure;
 use super::read::Batch;
 use crate::records::Record;
 
-/// Keys of a batch that are not known to be written. All others are.
+/// The keys of a batch that are not known to be written. All other keys were written.
 #[derive(Debug, Default)]
 pub(super) struct Fate {
-    /// May be written, now or later, or not.
+    /// Keys whose write may have been applied, or may still be applied later.
     pub(super) undetermined: BTreeSet<Bytes>,
-    /// Not written, and will not be.
+    /// Keys that were not written and never will be.
     pub(super) not_written: BTreeSet<Bytes>,
-    /// Why something was refused; then nothing is sent again, and the import ends.
+    /// The error of a rejected write. Once it is set, nothing is resent and the import stops.
     pub(super) refused: Option<Failure>,
-    /// Why something is undetermined, the last time it was.
+    /// The most recent error that left a write undetermined.
     pub(super) doubt: Option<String>,
-    /// Records sent again, each time counted.
+    /// Number of resent records, counting every resend.
     pub(super) resent: u64,
 }
 
 impl Fate {
-    /// Takes in the answer to a sending: the first one of the whole batch, a later one of exactly
-    /// what was undetermined.
+    /// Records the response to an attempt. The first attempt covers the whole batch, and each later
+    /// one covers exactly the undetermined keys.
     pub(super) fn on_answer(&mut self, answer: Result<(), BatchError>) {
         let doubted = std::mem::take(&mut self.undetermined);
         let Err(error) = answer else {
@@ -40,7 +39,7 @@ impl Fate {
                 continue;
             }
             for key in part.keys {
-                // What is refused now may have been written by the sending before.
+                // A key rejected in this attempt may have been written by the previous one.
                 if doubted.contains(&key) {
                     self.undetermined.insert(key);
                 } else {
@@ -51,7 +50,7 @@ impl Fate {
         }
     }
 
-    /// Takes in the outcome of a transaction that wrote `records`.
+    /// Records the outcome of a transaction that wrote `records`.
     pub(super) fn on_commit(&mut self, records: &[Record], outcome: Result<(), TransactionError>) {
         let doubted = std::mem::take(&mut self.undetermined);
         let Err(error) = outcome else {
@@ -68,7 +67,8 @@ impl Fate {
         self.refused = Some(error.into());
     }
 
-    /// What to send again, if that is allowed: of each undetermined key the last record.
+    /// Returns the records of all undetermined keys, in order, for resending. Returns none if a
+    /// write was rejected.
     pub(super) fn to_repeat(&self, batch: &Batch) -> Vec<Record> {
         if self.refused.is_some() {
             return Vec::new();

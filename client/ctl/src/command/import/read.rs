@@ -1,8 +1,8 @@
-//! From records to batches, on a thread of its own: reading may wait for a pipe, and writes under
-//! way must not wait with it.
+//! Groups records into batches on a dedicated thread, so that a blocking read from a pipe does not
+//! stall the writes in flight.
 //!
-//! A batch is closed when it is full, or early when all that has arrived is read and the writer
-//! has nothing to do: a slow pipe is not held back, a fast one fills its batches.
+//! A batch is sent when it is full, or earlier if no more input is available and the writer is
+//! idle. A slow pipe is therefore not delayed, and a fast one produces full batches.
 
 use std::io::Read;
 use std::ops::ControlFlow;
@@ -11,28 +11,28 @@ use tokio::sync::mpsc;
 
 use crate::records::{Choices, Outcome, Patience, Problem, Reader, Record};
 
-/// Records in a batch at most: what one request to a store may carry.
+/// Maximum number of records in a batch, which is the limit of one request to a store.
 pub(super) const BATCH_RECORDS_MAX: usize = 512;
 
-/// Bytes of keys and values after which a batch is full; the last record may go beyond.
+/// Total size of keys and values at which a batch is full. The last record may exceed the limit.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Records that are written together, in the order of their lines.
+/// Records that are written together, in input order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Batch {
-    /// Records of the input before these.
+    /// Number of input records before this batch.
     pub(super) before: u64,
-    /// Records of the input up to the last of these.
+    /// Number of input records up to and including this batch.
     pub(super) end: u64,
     pub(super) records: Vec<Record>,
-    /// Bytes of keys and values.
+    /// Total size of the keys and values.
     pub(super) bytes: usize,
-    /// Bytes of the text, that of records left out before included.
+    /// Size of the input text in bytes, including skipped records that precede the batch.
     pub(super) text_bytes: u64,
 }
 
 impl Batch {
-    /// An empty one behind so many records.
+    /// Creates an empty batch that follows the first `records` records.
     fn behind(records: u64) -> Batch {
         Batch {
             before: records,
@@ -52,29 +52,29 @@ impl Batch {
     }
 }
 
-/// What the reader sends.
+/// A message from the reader thread.
 #[derive(Debug)]
 pub(super) enum Told {
     Batch(Batch),
-    /// Something is no record.
+    /// Part of the input is not a valid record.
     Problem(Problem),
-    /// All is read; in this way.
+    /// Reading has finished. Describes the format in which the input was read.
     Layout(Outcome),
 }
 
-/// What to do with what is read.
+/// Options for the reader thread.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// Records left out at the beginning.
+    /// Number of leading records to skip.
     pub(super) skip: u64,
-    /// Go on after a problem.
+    /// Whether to continue reading after a problem.
     pub(super) to_the_end: bool,
-    /// The records become transactional keys, which cannot expire.
+    /// Whether the records become transactional keys, which cannot expire.
     pub(super) is_transactional: bool,
 }
 
-/// Starts reading. The channel holds one batch, so with the one being built and those under way
-/// memory is bounded. When the receiver is gone, nothing more is read.
+/// Starts the reader thread, which stops when the receiver is dropped. Memory is bounded by one
+/// batch in the channel, one being built, and those in flight.
 pub(super) fn start(
     input: impl Read + Send + 'static,
     patience: Patience,
@@ -82,14 +82,15 @@ pub(super) fn start(
     plan: Plan,
 ) -> std::io::Result<mpsc::Receiver<Told>> {
     let (sender, receiver) = mpsc::channel(1);
-    // The thread is not joined: a read that waits for a terminal must not keep the process from ending.
+    // The thread is not joined, because a read blocked on a terminal must not keep the process from
+    // exiting.
     std::thread::Builder::new()
         .name("import-reader".to_owned())
         .spawn(move || {
             let reader = match Reader::open(input, patience, &choices) {
                 Ok(reader) => reader,
                 Err(problem) => {
-                    // If the receiver is gone, it has said why already.
+                    // A receiver that was dropped has already reported its own error.
                     let _ = sender.blocking_send(Told::Problem(problem));
                     return;
                 }
@@ -150,7 +151,7 @@ fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
         }
         ControlFlow::Continue(())
     });
-    // If the receiver is gone, nothing of this matters.
+    // Send errors are harmless: they only mean that the receiver was dropped.
     if !batch.records.is_empty() {
         let _ = send(Told::Batch(batch));
     }

@@ -1,4 +1,4 @@
-//! What is read: a file, which can be read twice, or a pipe.
+//! The input of an import: a file, which can be read twice, or a pipe.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
@@ -12,14 +12,15 @@ use crate::records::{Compression, Patience};
 #[derive(Debug)]
 pub(super) struct Source {
     file: File,
-    /// Where the records begin, if the input can be read again.
+    /// The offset at which the records start, or `None` if the input cannot be reread.
     start: Option<u64>,
-    /// The length of the text, if it is known.
+    /// The length of the text, if known.
     pub(super) bytes: Option<u64>,
 }
 
 impl Source {
-    /// Standard input if there is no path. A file that was redirected there is a file, too.
+    /// Opens `path`, or standard input if it is `None`. A file redirected to standard input is
+    /// treated as a file.
     pub(super) fn open(path: Option<&Path>) -> io::Result<Source> {
         let mut file = match path {
             Some(path) => File::open(path)?,
@@ -47,7 +48,8 @@ impl Source {
         self.start.is_some()
     }
 
-    /// The input from its beginning; of a pipe, what is left.
+    /// Returns a handle to the input. A file is rewound to its start; a pipe continues at its
+    /// current position.
     pub(super) fn input(&self) -> io::Result<(File, Patience)> {
         let mut file = self.file.try_clone()?;
         let Some(start) = self.start else {

@@ -8,7 +8,8 @@ use super::fate::Fate;
 use super::read::Batch;
 use crate::records::{Moment, Record};
 
-/// How often undetermined records are sent again. Each attempt may take the time of a call.
+/// Maximum number of times to resend undetermined records. Each attempt may take a full call
+/// timeout.
 const RESENDS_MAX: usize = 8;
 
 /// The client that writes the records.

@@ -1,11 +1,12 @@
-//! Which batches may be under way at the same time.
+//! Decides which batches may be in flight at the same time.
 //!
-//! The last record of a key wins, as if the records had been written one after the other. Within
-//! a batch the client sees to it. Between batches this does: batches start in their order, and a
-//! batch waits while any of its keys is under way in another. So of two writes to one key the
-//! later is not sent before the fate of the earlier is told.
+//! The last record of a key wins, as if the records were written sequentially. The client
+//! guarantees this within a batch, and the window guarantees it between batches: batches start in
+//! order, and a batch waits while any of its keys is in flight in another batch. The later of two
+//! writes to a key is therefore sent only after the earlier one has returned.
 //!
-//! At most `batches_max` are under way; with the limits of a batch this bounds memory.
+//! At most `batches_max` batches are in flight. Together with the batch size limits, this bounds
+//! memory.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,14 @@ use bytes::Bytes;
 
 use super::read::Batch;
 
-/// The batches under way.
+/// The batches in flight.
 #[derive(Debug)]
 pub(super) struct Window {
-    /// How many batches may be under way; at least 1.
+    /// Maximum number of batches in flight; at least 1.
     batches_max: usize,
-    /// How many are.
+    /// Current number of batches in flight.
     batches: usize,
-    /// Their keys: of no two batches the same.
+    /// The keys in flight. No two batches share a key.
     keys: BTreeSet<Bytes>,
 }
 
@@ -34,7 +35,7 @@ impl Window {
         }
     }
 
-    /// Whether a batch may start now.
+    /// Returns whether `batch` may start now.
     pub(super) fn admits(&self, batch: &Batch) -> bool {
         self.batches < self.batches_max
             && !batch
@@ -43,7 +44,7 @@ impl Window {
                 .any(|record| self.keys.contains(&record.key))
     }
 
-    /// An admitted batch starts.
+    /// Marks an admitted batch as in flight.
     pub(super) fn start(&mut self, batch: &Batch) {
         assert!(self.admits(batch), "a batch started that was not admitted");
         self.batches += 1;
@@ -51,12 +52,12 @@ impl Window {
         self.keys.extend(keys);
     }
 
-    /// The fate of a started batch is told, as far as it can be.
+    /// Releases the keys of a batch whose write has returned, even with an undetermined outcome.
     pub(super) fn finish(&mut self, batch: &Batch) {
         assert!(self.batches > 0, "a batch finished that was not started");
         self.batches -= 1;
         for record in &batch.records {
-            // A key may stand in its batch more than once.
+            // A key may occur more than once in a batch.
             self.keys.remove(&record.key);
         }
         assert!(
@@ -120,7 +121,8 @@ mod tests {
     }
 
     proptest! {
-        /// However the batches overtake one another, what stays is what one writer would have left.
+        /// The final state equals that of sequential writes, whatever the order in which batches
+        /// finish.
         #[test]
         fn the_last_record_of_a_key_wins(
             batches in proptest::collection::vec(proptest::collection::vec(0u8..12, 1..6), 1..30),

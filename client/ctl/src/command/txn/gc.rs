@@ -1,4 +1,4 @@
-//! `txn gc`: the safe point, and the holds on it.
+//! `txn gc`: shows the garbage collection safe point and manages the holds on it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,13 +9,13 @@ use super::{Failure, Global, time};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Gc {
-    /// Keep the present readable under this name, and print its timestamp for --at
+    /// Create a hold that keeps the current timestamp readable, and print that timestamp for --at
     #[arg(long, value_name = "NAME", requires = "time")]
     hold: Option<String>,
-    /// How long the hold lasts, like 30m or 1h
+    /// Duration of the hold, such as 30m or 1h
     #[arg(long = "for", value_name = "TIME", value_parser = time, requires = "hold")]
     time: Option<Duration>,
-    /// End a hold before its time
+    /// Release a hold before it expires
     #[arg(long, value_name = "NAME", conflicts_with = "hold")]
     release: Option<String>,
 }

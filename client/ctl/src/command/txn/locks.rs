@@ -12,12 +12,12 @@ use crate::output;
 use crate::records::Moment;
 use crate::text::{Format, shortened};
 
-/// Locks that are listed unless another number is given.
+/// Default maximum number of locks to list.
 const LIMIT: usize = 1_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Locks {
-    /// Only locks of transactions that began at least so long ago, like 10s
+    /// Only locks of transactions that started at least TIME ago, such as 10s
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
     older_than: Duration,
     /// Maximum number of locks
@@ -27,17 +27,17 @@ pub(super) struct Locks {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Resolve {
-    /// Only locks of transactions that began at least so long ago, like 10s
+    /// Only locks of transactions that started at least TIME ago, such as 10s
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
     older_than: Duration,
 }
 
-/// A lock as it is printed.
+/// A row of `txn locks`.
 #[derive(Debug, Serialize)]
 struct Printed {
     key: String,
     primary: String,
-    /// The timestamp that is the transaction's name.
+    /// The start timestamp, which identifies the transaction.
     start: u64,
     began: String,
     age_ms: u64,
@@ -101,7 +101,7 @@ impl Locks {
 }
 
 impl Resolve {
-    /// Prints how many locks went.
+    /// Resolves locks and prints how many were removed.
     pub(super) async fn run(
         self,
         global: &Global,
