@@ -1,4 +1,5 @@
-//! Buckets of S3, Google and Azure, with credentials from the environment or a file.
+//! Opens S3, Google Cloud Storage and Azure buckets, with credentials from the environment or a
+//! file.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,10 +13,12 @@ use object_store::{ClientOptions, ObjectStore, RetryConfig};
 
 use crate::Error;
 
-/// Names a file of lines `NAME=VALUE`. It is read at each use, so keys can be rotated.
+/// The environment variable that names a file of `NAME=VALUE` lines. The file is read on each use,
+/// so that keys can be rotated.
 const FILE: &str = "TINYKV_BACKUP_CREDENTIALS";
 
-/// Lets a process without keys use the role of its machine or container.
+/// The environment variable that allows a process without keys to use the role of its machine or
+/// container.
 const MACHINE_ROLE: &str = "TINYKV_BACKUP_MACHINE_ROLE";
 
 pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Error> {
@@ -36,7 +39,7 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
         ..RetryConfig::default()
     };
     let url = format!("{scheme}://{bucket}");
-    // The builders have no type in common, but methods.
+    // A macro is needed because the builders have the same methods but no common trait.
     macro_rules! build {
         ($builder:ident, $prefix:literal, $keys:expr) => {{
             variables.require(&url, &$keys)?;
@@ -88,7 +91,7 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
     })
 }
 
-/// The environment, and the file over it.
+/// The environment variables, overridden by those in the credentials file.
 struct Variables(BTreeMap<String, String>);
 
 impl Variables {
@@ -127,7 +130,8 @@ impl Variables {
                 .iter()
                 .any(|it| name.starts_with(it))
         };
-        // The library panics over these when it signs a request.
+        // Reject invalid endpoints and regions here, because they make the library panic when it
+        // signs a request.
         for (name, value) in all.iter_mut().filter(|(name, _)| is_ours(name)) {
             *value = value.trim().to_owned();
             if name.contains("_ENDPOINT")
@@ -136,27 +140,27 @@ impl Variables {
                 && !is_url(value)
             {
                 return Err(Error::Refused(format!(
-                    "{name} is no URL: write it as https://HOST:PORT"
+                    "{name} is not a URL: write it as https://HOST:PORT"
                 )));
             }
             if name.ends_with("_REGION") && !is_url(&format!("https://{value}")) {
                 return Err(Error::Refused(format!(
-                    "{name} is no region: write it like eu-west-1"
+                    "{name} is not a region: write it like eu-west-1"
                 )));
             }
         }
         Ok(Variables(all))
     }
 
-    /// Returns whether the storage is reached without TLS.
+    /// Returns whether the storage endpoint uses plain HTTP.
     fn has_plain_endpoint(&self, prefix: &str) -> bool {
         self.0.iter().any(|(name, value)| {
             name.starts_with(prefix) && name.contains("_ENDPOINT") && value.starts_with("http://")
         })
     }
 
-    /// Refuses variables with which the library would fall back to the machine's role without the opt-in. Each
-    /// of `keys` is enough; it names one variable, or several joined by " and ".
+    /// Fails if the library would fall back to the machine's role without the explicit opt-in. Any
+    /// one entry of `keys` suffices. An entry names one variable, or several joined by " and ".
     fn require(&self, url: &str, keys: &[&str]) -> Result<(), Error> {
         let has_role = self.0.get(MACHINE_ROLE).is_some_and(|it| it == "true");
         let is_set = |key: &&str| key.split(" and ").all(|name| self.0.contains_key(name));

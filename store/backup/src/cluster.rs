@@ -1,4 +1,5 @@
-//! Regions and stores as a coordinator sees them. Its calls take minutes, so they do not share the client's routes.
+//! The coordinator's view of regions and stores. Its calls can take minutes, so they do not share
+//! the client's routes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,15 +22,18 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Error, cause};
 
-/// How long one region or file may take. A dead store is noticed sooner, by its connection.
+/// Timeout for processing one region or file. A dead store is detected sooner, through its
+/// connection.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// How long attempts may fail in a row. It outlasts a bucket that is away for a minute or two.
+/// Maximum duration of consecutive failed attempts. It is long enough to outlast a bucket outage of
+/// a minute or two.
 const STALL_TIME_MAX: Duration = Duration::from_secs(180);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// See the module.
+/// A coordinator's connections to the placement driver and the stores, with a cached list of
+/// regions.
 #[derive(Debug)]
 pub struct Cluster {
     pub(crate) link: Link,
@@ -40,9 +44,9 @@ pub struct Cluster {
 #[derive(Clone, Debug)]
 pub(crate) struct Region {
     pub(crate) meta: metapb::Region,
-    /// All zeros without a leader.
+    /// The leader, or all zeros if there is none.
     pub(crate) leader: metapb::Peer,
-    /// Estimated bytes; at least 1.
+    /// Estimated size in bytes; at least 1.
     pub(crate) size: u64,
 }
 
@@ -60,7 +64,7 @@ impl Region {
         })
     }
 
-    /// The answer of the leader, or why it did not serve the call.
+    /// Returns the leader's response, or the reason it did not serve the call.
     pub(crate) fn verdict<A: Ask>(
         &self,
         answer: Result<Response<A::Response>, Status>,
@@ -77,7 +81,7 @@ impl Region {
 }
 
 impl Cluster {
-    /// The cluster behind a link to placement.
+    /// Creates a handle to the cluster whose placement driver `link` connects to.
     pub fn new(link: Link) -> Cluster {
         Cluster {
             link,
@@ -86,18 +90,19 @@ impl Cluster {
         }
     }
 
-    /// The link to placement.
+    /// Returns the link to the placement driver.
     pub fn link(&self) -> &Link {
         &self.link
     }
 
-    /// Has the store that leads the first region begin a backup. Returns that store.
+    /// Starts a backup on the store that leads the first region, retrying temporary errors. Returns
+    /// that store's id and the initial progress.
     pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         self.refresh().await?;
         patiently(|| self.start_once(request)).await
     }
 
-    /// The same without a second attempt.
+    /// Like `start`, but without retries.
     pub async fn start_once(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         let regions = self.refresh().await?;
         let store = regions.first().map_or(0, |it| it.leader.store_id);
@@ -105,12 +110,12 @@ impl Cluster {
         Ok((store, answer_of(store, answer)?))
     }
 
-    /// The progress of the last backup that a store began.
+    /// Returns the progress of the last backup that `store` started.
     pub async fn progress(&self, store: u64) -> Result<Progress, Error> {
         answer_of(store, self.store(store)?.watch(WatchRequest {}).await)
     }
 
-    /// The regions of the last refresh, in key order.
+    /// Returns the regions as of the last refresh, in key order.
     pub(crate) fn regions(&self) -> Arc<[Region]> {
         self.regions.lock().clone()
     }
@@ -119,7 +124,7 @@ impl Cluster {
         self.stores.lock().len()
     }
 
-    /// Asks placement for all regions and stores.
+    /// Fetches all regions and stores from the placement driver.
     pub(crate) async fn refresh(&self) -> Result<Arc<[Region]>, Error> {
         let (mut regions, mut start_key) = (Vec::<Region>::new(), Bytes::new());
         loop {
@@ -138,7 +143,8 @@ impl Cluster {
                 leader: it.leader.unwrap_or_default(),
                 size: it.approximate_size.max(1),
             });
-            // A region that merged between two pages would overlap.
+            // Skip a region that merged between two pages, because it would overlap the previous
+            // one.
             regions.extend(found.filter(|it| it.meta.start_key >= start_key));
             match regions.last() {
                 Some(last) if last.meta.end_key > start_key => {
@@ -180,7 +186,7 @@ impl Cluster {
     }
 }
 
-/// Paces attempts that fail in a row, and ends them.
+/// A retry policy that delays each retry and gives up after a long run of failures.
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
     since: Option<Instant>,
@@ -202,7 +208,7 @@ impl Patience {
     }
 }
 
-/// Repeats an attempt while its error may pass.
+/// Retries `attempt` while it fails with a temporary error.
 pub(crate) async fn patiently<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -220,7 +226,7 @@ pub(crate) fn no_leader() -> Error {
     Error::Unavailable("a region has no leader".to_owned())
 }
 
-/// A request that may take long.
+/// Wraps `message` in a request with a long timeout.
 pub(crate) fn lengthy<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(CALL_TIME_MAX);

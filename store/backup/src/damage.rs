@@ -1,7 +1,7 @@
-//! Marks the files that were found damaged, so that no later backup counts on them.
+//! Marks files that were found damaged, so that no later backup reuses them.
 //!
-//! A mark holds while it is not older than its file. So writing the file again ends it, also for credentials that may
-//! not delete.
+//! A mark is valid as long as it is not older than its file. Rewriting the file therefore
+//! invalidates the mark, even with credentials that cannot delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use tinykv_proto::backup::File;
 use crate::{Error, Place};
 
 impl Place {
-    /// Returns the error for a file with other contents than its name says.
+    /// Returns the error for a file whose contents do not match the hash in its name.
     pub fn damaged(&self, file: &File) -> Error {
         Error::Refused(format!(
             "{}/data/{} is damaged: use another backup, and make a new one",
@@ -42,14 +42,15 @@ impl Place {
         Ok(damaged)
     }
 
-    /// Returns the files that are not marked as damaged, by name.
+    /// Returns the files that are not marked as damaged, keyed by name.
     pub(crate) async fn sound_files(&self) -> Result<BTreeMap<String, ObjectMeta>, Error> {
         let (mut files, damaged) = (self.list("data").await?, self.damaged_files().await?);
         files.retain(|name, _| !damaged.contains(name));
         Ok(files)
     }
 
-    /// Stores a file unless it is there and not marked. Returns the bytes written.
+    /// Stores a file, unless it already exists and is not marked as damaged. Returns the number of
+    /// bytes written.
     pub async fn write_file(&self, file: &File, contents: Bytes) -> Result<u64, Error> {
         let [name, mark_name] =
             ["data", "damaged"].map(|folder| format!("{folder}/{}", file.sha256));

@@ -1,20 +1,20 @@
-//! Why a backup or a restore ends.
+//! Errors of backups and restores.
 
 use tinykv_client::placement::CallError;
 
-/// One sentence that names the file or the region, and the way out.
+/// A backup or restore error. Its message names the file or region and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The operator has to change something.
+    /// A permanent failure that the operator must fix.
     #[error("{0}")]
     Refused(String),
-    /// The same call may succeed later.
+    /// A temporary failure. The same call may succeed later.
     #[error("{0}")]
     Unavailable(String),
-    /// The bucket does not answer, or asks for patience. The same call may succeed later.
+    /// The bucket is not responding or is throttling requests. The same call may succeed later.
     #[error("{0}")]
     Outage(String),
-    /// A backup, restore or removal that excludes this one is under way.
+    /// A conflicting backup, restore or removal is in progress.
     #[error("{0}")]
     InUse(String),
 }
@@ -28,11 +28,11 @@ impl From<CallError> for Error {
     }
 }
 
-/// The innermost cause of an error, on one line.
+/// Returns the innermost cause of an error as a single line.
 pub(crate) fn cause(error: &(dyn std::error::Error + 'static)) -> String {
     let innermost = std::iter::successors(Some(error), |it| it.source()).last();
     let text = innermost.unwrap_or(error).to_string();
-    // Object stores answer in XML.
+    // Object stores return errors as XML.
     let message = text
         .split_once("<Message>")
         .and_then(|(_, rest)| rest.split(['<', '\n']).next());

@@ -1,4 +1,5 @@
-//! Files of ascending pairs. The same pairs give the same bytes, and so the same name.
+//! Backup data files, which hold key-value pairs in ascending order. Encoding is deterministic, so
+//! the same pairs produce the same file name.
 
 use bytes::Bytes;
 use prost::Message;
@@ -6,21 +7,22 @@ use ring::digest::{SHA256, digest};
 use tinykv_proto::backup::{Block, Blocks, Family, File, Pair};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// A block ends before it passes this size, unless it has one pair.
+/// Maximum size of a block, unless it holds a single pair.
 const BLOCK_BYTES: usize = 1 << 20;
 
-/// Above the largest key with the largest value.
+/// Upper bound on a decompressed block. It exceeds the largest key plus the largest value.
 const BLOCK_BYTES_MAX: usize = 9 << 20;
 
-/// A file is full at this size, or at eight times as many bytes before compression.
+/// The compressed size at which a file is full. A file is also full at eight times this size before
+/// compression.
 const FILE_BYTES: usize = 32 << 20;
 
-/// Collects pairs in memory.
+/// Builds a file in memory.
 #[derive(Debug, Default)]
 pub struct Writer {
     file: File,
     contents: Vec<u8>,
-    /// An encoded [`Block`].
+    /// The current [`Block`], encoded but not yet compressed.
     block: Vec<u8>,
 }
 
@@ -28,7 +30,7 @@ impl Writer {
     /// Adds a pair.
     ///
     /// # Panics
-    /// If its key is not above the last one.
+    /// Panics if the key is not greater than the previous one.
     pub fn add(&mut self, pair: Pair) {
         assert!(self.file.last_key < pair.key, "keys ascend");
         if self.block.len() + pair.encoded_len() > BLOCK_BYTES {
@@ -45,12 +47,12 @@ impl Writer {
         file.last_key = pair.key;
     }
 
-    /// Whether the next pair belongs in another file.
+    /// Returns whether the file is full, so that the next pair belongs in a new one.
     pub fn is_full(&self) -> bool {
         self.contents.len() >= FILE_BYTES || self.file.bytes >= 8 * FILE_BYTES as u64
     }
 
-    /// The description and the contents; `None` without pairs.
+    /// Returns the file's metadata and contents, or `None` if no pairs were added.
     pub fn finish(mut self, family: Family) -> Option<(File, Bytes)> {
         self.end_block();
         let file = File {
@@ -71,13 +73,13 @@ impl Writer {
     }
 }
 
-/// The compressed blocks of a file; `None` if it is damaged.
+/// Verifies a file and returns its compressed blocks, or `None` if it is damaged.
 pub fn blocks(file: &File, contents: Bytes) -> Option<Vec<Bytes>> {
     let is_whole = sha256(&contents) == file.sha256;
     Some(is_whole.then(|| Blocks::decode(contents))?.ok()?.blocks)
 }
 
-/// The pairs of a block; `None` if it is damaged.
+/// Decodes the pairs of a block. Returns `None` if it is damaged.
 pub fn pairs(block: &[u8]) -> Option<Vec<Pair>> {
     let size = usize::try_from(zstd::zstd_safe::get_frame_content_size(block).ok()??).ok()?;
     let block = zstd::bulk::decompress(block, size.min(BLOCK_BYTES_MAX)).ok()?;
@@ -87,7 +89,7 @@ pub fn pairs(block: &[u8]) -> Option<Vec<Pair>> {
         .then_some(pairs)
 }
 
-/// The hash of one pair.
+/// Returns the checksum of one pair.
 pub fn checksum(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))
 }

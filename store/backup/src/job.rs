@@ -1,4 +1,5 @@
-//! One backup. In each round leaders export the ranges that are still missing, one at a time on each store.
+//! Coordinates one backup. In each round, the leaders export the ranges that are still missing, one
+//! range at a time per store.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,19 +20,21 @@ use crate::{Error, Moment, Place, manifest};
 
 const UNFINISHED: &str = "unfinished";
 
-/// How often the parts so far are saved, and the hold and the snapshots renewed.
+/// Interval at which the finished parts are saved and the garbage collection hold and snapshots are
+/// renewed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Seconds for which a dead coordinator holds garbage collection back.
+/// Time to live of the garbage collection hold, in seconds. It limits how long a dead coordinator
+/// blocks collection.
 const HOLD_S: i64 = 300;
 
-/// A range of a region.
+/// A request to export one range of a region.
 type Task = (Region, ExportRegionRequest);
 
-/// Parts of earlier backups whose files are there, by their bounds.
+/// The parts of earlier backups whose files still exist, keyed by their bounds.
 type Reusable = BTreeMap<(Bytes, Bytes), Part>;
 
-/// See the module.
+/// The coordinator of one backup.
 #[derive(Debug)]
 pub struct Job {
     cluster: Arc<Cluster>,
@@ -42,7 +45,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// Claims the place and draws the timestamp.
+    /// Claims the backup location and allocates the backup's timestamp.
     pub async fn new(cluster: Arc<Cluster>, request: &StartRequest) -> Result<Job, Error> {
         let place = Place::open(&request.url)?;
         let drawn = cluster
@@ -78,17 +81,17 @@ impl Job {
         })
     }
 
-    /// How far it is.
+    /// Returns the current progress.
     pub fn progress(&self) -> Progress {
         self.progress.lock().clone()
     }
 
-    /// Its time in milliseconds since 1970.
+    /// Returns the backup's time in milliseconds since the Unix epoch.
     pub fn time_ms(&self) -> u64 {
         Timestamp(self.timestamp).unix_ms()
     }
 
-    /// Checks that the place takes files.
+    /// Checks that the backup location is writable.
     pub async fn check(&self) -> Result<(), Error> {
         match self.place.locked(Holder::Backup, async { Ok(()) }).await {
             Err(Error::InUse(_)) => Ok(()),
@@ -96,7 +99,8 @@ impl Job {
         }
     }
 
-    /// Makes the backup. After an error there is none, and the next one keeps what this one wrote.
+    /// Runs the backup. After an error the backup does not exist, but the next one reuses the files
+    /// already written.
     pub async fn run(&self) -> Result<(), Error> {
         self.hold(HOLD_S).await;
         let outcome = self.place.while_writing(Box::pin(self.write())).await;
@@ -124,7 +128,7 @@ impl Job {
         patiently(|| self.place.locked(Holder::Backup, self.finish())).await
     }
 
-    /// Writes the manifest, if all its files are there.
+    /// Writes the manifest after checking that all its files are present and undamaged.
     async fn finish(&self) -> Result<(), Error> {
         let mut whole = self.manifest.lock().clone();
         whole
@@ -147,7 +151,7 @@ impl Job {
     }
 
     async fn reusable(&self) -> Result<Reusable, Error> {
-        // Without these the regions are only read again.
+        // Errors are ignored: without these manifests, the regions are simply exported again.
         let earlier = [
             self.place.manifest(None).await.ok(),
             self.place.read_manifest(UNFINISHED).await.ok().flatten(),
@@ -189,7 +193,7 @@ impl Job {
         }
     }
 
-    /// Succeeds if nothing is missing afterwards.
+    /// Runs one round of exports. Succeeds if no range is missing afterwards.
     async fn round(&self, moment: &Moment, reusable: &Reusable) -> Result<(), Error> {
         let tasks = match moment.id {
             0 => self.tasks(&self.cluster.refresh().await?, moment),
@@ -198,7 +202,7 @@ impl Job {
         let work = |tasks: Vec<Task>| async move {
             for (region, request) in tasks {
                 match self.export(&region, request, reusable).await {
-                    // The rest of this store's list may be outdated, too.
+                    // Stop, because this store's remaining tasks may be stale too.
                     Err(error @ Error::Unavailable(_)) => return Ok(Some(error)),
                     exported => exported?,
                 }
@@ -216,7 +220,7 @@ impl Job {
         }
     }
 
-    /// The missing ranges, by store.
+    /// Returns the missing ranges, grouped by the leader's store.
     fn tasks(&self, regions: &[Region], moment: &Moment) -> BTreeMap<u64, Vec<Task>> {
         let (manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
         (progress.regions, progress.bytes) = (progress.regions_done, progress.bytes_done);
@@ -290,7 +294,8 @@ impl Job {
         }
     }
 
-    /// A lost hold costs no correctness: a store refuses a timestamp below its safe point.
+    /// Sets the hold on garbage collection to expire in `ttl` seconds. Losing the hold does not
+    /// affect correctness, because a store rejects a timestamp below its safe point.
     async fn hold(&self, ttl: i64) {
         let service_id = format!("backup-{}", manifest::id(self.timestamp)).into();
         let request = UpdateServiceGcSafePointRequest {

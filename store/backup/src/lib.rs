@@ -1,31 +1,34 @@
-//! Backups: their files, the place where they are kept, and the coordination of backup and restore.
+//! Backups: the file format, the storage location, and the coordination of backup and restore.
 //!
-//! Data moves between stores and the [`Place`] alone. A coordinator only tells leaders which range or file is next:
-//! a store for [`Job`], `tinykv-ctl` for [`Restore`]. The stores' half is `store/server/src/service/backup`.
+//! Data moves only between the stores and the [`Place`]. A coordinator only assigns the next range
+//! or file to each leader. For a [`Job`] the coordinator is a store, and for a [`Restore`] it is
+//! `tinykv-ctl`. The store side is in `store/server/src/service/backup`.
 //!
 //! # Format 1
 //!
 //! | name | contents |
 //! | --- | --- |
-//! | `TINYKV` | the id of the cluster whose backups these are |
-//! | `data/SHA256` | `Blocks` of `proto/tinykv/backup.proto`; named by its contents |
+//! | `TINYKV` | the id of the cluster that owns these backups |
+//! | `data/SHA256` | `Blocks` of `proto/tinykv/backup.proto`; named by the hash of its contents |
 //! | `backups/ID` | the line `tinykv backup FORMAT SHA256`, then a `Manifest` |
-//! | `unfinished` | the same for the parts that an interrupted backup has done |
+//! | `unfinished` | the same format, for the completed parts of an interrupted backup |
 //! | `verified/ID` | empty; the backup was restored and compared |
-//! | `damaged/SHA256` | empty; the file of that name was found damaged, unless it was written again since |
-//! | `locks/…` | empty; a backup, a restore or a removal is under way |
+//! | `damaged/SHA256` | empty; the file of that name was found damaged, unless it has been rewritten since |
+//! | `locks/…` | empty; a backup, a restore or a removal is in progress |
 //!
-//! Files hold users' keys and values and nothing of the engine, so its formats can change freely.
+//! Files contain only users' keys and values and no engine structures, so the engine's formats can
+//! change freely.
 //!
-//! # What holds
+//! # Invariants
 //!
-//! * A manifest is written last, after all its files were seen in the place (B1).
-//! * Files are removed only while no backup or restore runs, and only if all manifests can be read.
-//! * Transactional keys are as of one timestamp, raw keys as of one snapshot for each region (B2).
+//! * A manifest is written last, after all its files are confirmed to exist at the location (B1).
+//! * Files are removed only while no backup or restore is running, and only if all manifests can be
+//!   read.
+//! * Transactional keys are read at one timestamp, and raw keys from one snapshot per region (B2).
 //!
-//! # Left out
+//! # Not included
 //!
-//! Old versions, users, grants and settings; encryption, which is up to the storage.
+//! Backups omit old versions, users, grants and settings. Encryption is left to the storage.
 
 mod error;
 pub mod file;
@@ -54,7 +57,7 @@ pub use place::Place;
 pub use prune::{Pruned, Removal};
 pub use restore::{Pass, Restore, add, contains};
 
-/// A number that no other process draws. Never 0.
+/// Returns a random, nonzero id that is unique across processes in practice.
 pub fn random_id() -> u64 {
     let drawn = ring::rand::generate(&ring::rand::SystemRandom::new());
     u64::from_le_bytes(drawn.expect("the system has randomness").expose()).max(1)

@@ -1,10 +1,13 @@
-//! Keeps removals apart from backups and restores, on storage without conditional writes.
+//! Prevents removals from running concurrently with backups and restores, on storage without
+//! conditional writes.
 //!
-//! Each side writes a file and then looks for one of the other side, so at least one of two sees the other. A file
-//! that is not renewed stops counting. Ages go by the storage's own clock.
+//! Each side writes a lock file and then checks for one from the other side, so at least one of two
+//! contenders sees the other. A lock file expires unless it is renewed. Ages are measured by the
+//! storage's own clock.
 //!
-//! A removal, and the last step of a backup, end when their file cannot be renewed. The long work of a backup or a
-//! restore outlasts an outage instead: if a removal has taken a file meanwhile, it finds that file missing.
+//! A removal, or the last step of a backup, aborts if its lock cannot be renewed. The long-running
+//! part of a backup or restore continues through an outage instead. If a removal deleted one of its
+//! files in the meantime, it detects the missing file.
 
 use std::time::Duration;
 
@@ -16,10 +19,12 @@ use crate::{Error, Place, random_id};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The holder gives up when it could not renew its file for so long. Others wait twice as long.
+/// The holder gives up if it cannot renew its lock for this duration. Other processes wait twice as
+/// long.
 const LEASE: Duration = Duration::from_secs(45);
 
-/// Backups and restores may work at the same time, and so may removals.
+/// The kind of lock holder. Backups and restores may run concurrently with each other, and removals
+/// with other removals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
     Backup,
@@ -28,7 +33,8 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    /// Returns the beginning of its file's name. Older releases take a restore for a backup.
+    /// Returns the prefix of the lock file's name. Older releases treat a restore's lock as a
+    /// backup's.
     fn prefix(self) -> &'static str {
         match self {
             Holder::Backup => "backup-",
@@ -48,7 +54,7 @@ impl Holder {
 }
 
 impl Place {
-    /// Does `work` under a lock, and abandons it if the lock is lost.
+    /// Runs `work` under a lock, and aborts it if the lock is lost.
     pub(crate) async fn locked<T>(
         &self,
         holder: Holder,
@@ -65,7 +71,7 @@ impl Place {
         outcome
     }
 
-    /// Does the long work of a backup while removals are kept away.
+    /// Runs the long-running part of a backup while blocking removals.
     pub(crate) async fn while_writing<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -75,8 +81,8 @@ impl Place {
         self.guarded(Holder::Backup, &name, work).await?
     }
 
-    /// Does `work`, which reads a backup, while removals are kept away. With credentials that may only read, the
-    /// work is done all the same, after `unprotected` has heard why.
+    /// Runs `work`, which reads a backup, while blocking removals. If the lock cannot be written,
+    /// as with read-only credentials, passes the error to `unprotected` and runs the work anyway.
     pub async fn while_reading<T>(
         &self,
         unprotected: impl FnOnce(Error),
@@ -92,7 +98,7 @@ impl Place {
         }
     }
 
-    /// Does `work` beside the file `name`, which is renewed whenever the storage answers.
+    /// Runs `work` while renewing the lock file `name` whenever the storage is reachable.
     async fn guarded<T>(
         &self,
         holder: Holder,
@@ -123,7 +129,7 @@ impl Place {
             .map(|it| it.last_modified)
             .max()
             .unwrap_or_default();
-        // Credentials for backups often may not delete.
+        // Backup credentials often lack permission to delete.
         let mut may_delete = true;
         for (name, lock) in locks {
             if lock.last_modified + 2 * LEASE < now {
@@ -132,7 +138,7 @@ impl Place {
                 && (other == Holder::Removal) != (holder == Holder::Removal)
             {
                 return Err(Error::InUse(format!(
-                    "a {} is under way in {}: try again after it, or {} s after its process died",
+                    "a {} is in progress in {}: try again after it, or {} s after its process died",
                     format!("{other:?}").to_lowercase(),
                     self.url(),
                     2 * LEASE.as_secs()

@@ -1,4 +1,4 @@
-//! The list of a backup's files.
+//! The manifest, which lists a backup's files.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,18 +13,18 @@ use crate::file::sha256;
 
 const FORMAT: u32 = 1;
 
-/// The name of the backup at a timestamp, such as `20261225T083420.123Z`. Names sort by time.
+/// Returns the id of the backup at `timestamp`, such as `20261225T083420.123Z`. Ids sort by time.
 pub fn id(timestamp: u64) -> String {
     time(timestamp).replace(['-', ':'], "")
 }
 
-/// The time of a timestamp, by RFC 3339.
+/// Formats a timestamp as an RFC 3339 time.
 pub fn time(timestamp: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(Timestamp(timestamp).unix_ms());
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// All files of a backup.
+/// Returns all files of a backup.
 pub fn files(manifest: &Manifest) -> impl Iterator<Item = &File> {
     manifest.parts.iter().flat_map(|part| &part.files)
 }
@@ -68,7 +68,7 @@ pub(crate) fn decode(stored: &Bytes, url: &str) -> Result<Manifest, Error> {
     }
 }
 
-/// The routing keys that none of some disjoint ranges holds.
+/// Returns the ranges of routing keys not covered by `ranges`, which must be disjoint.
 pub(crate) fn gaps<'a>(ranges: impl Iterator<Item = Bounds<'a>>) -> Vec<Bounds<'a>> {
     let mut ranges: Vec<Bounds<'_>> = ranges.collect();
     ranges.sort_by_key(|range| range.start);

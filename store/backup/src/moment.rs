@@ -1,8 +1,9 @@
-//! Snapshots of all regions at one moment.
+//! Takes snapshots of all regions at a single point in time.
 //!
-//! All leaders pause new writes. Once all have paused, each takes a snapshot and goes on. A write in any snapshot
-//! began before its store paused. So every write that was acknowledged before it began was applied before all
-//! snapshots, and is in one, too. That needs the same leader throughout, which stores confirm before and after.
+//! All leaders pause new writes. Once all have paused, each takes a snapshot and resumes. A write
+//! in any snapshot started before its store paused. Every write acknowledged before that write
+//! started was therefore applied before all snapshots, and is also in one of them. This requires an
+//! unchanged leader throughout, which stores confirm before and after.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,14 @@ use crate::cluster::{Cluster, Patience, Region, answer_of};
 use crate::manifest::gaps;
 use crate::{Error, random_id};
 
-/// Snapshots that stores keep for a minute after the last step.
+/// A consistent set of snapshots, which the stores keep for a minute after the last step.
 #[derive(Debug, Default)]
 pub struct Moment {
-    /// Its name at the stores.
+    /// The id under which the stores keep the snapshots.
     pub id: u64,
     /// The stores that have a snapshot.
     pub stores: BTreeSet<u64>,
-    /// The longest pause of writes.
+    /// The longest write pause on any store, in microseconds.
     pub pause_us: u64,
     timestamp: u64,
     pub(crate) regions: Vec<Region>,
@@ -29,7 +30,7 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Takes the snapshots for a backup at a timestamp, or with 0 for a clone.
+    /// Takes the snapshots for a backup at `timestamp`, or for a clone if `timestamp` is 0.
     pub async fn capture(cluster: &Cluster, timestamp: u64) -> Result<Moment, Error> {
         let mut patience = Patience::default();
         loop {
@@ -46,7 +47,7 @@ impl Moment {
         }
     }
 
-    /// Lets the snapshots go.
+    /// Releases the snapshots.
     pub async fn release(&self, cluster: &Cluster) {
         let _expires_otherwise = self.step(cluster, Step::Release).await;
     }

@@ -18,20 +18,20 @@ use crate::manifest;
 
 const MARKER: &str = "TINYKV";
 
-/// The largest file that is read: the manifest of about a million regions.
+/// Maximum size of a file that is read, enough for a manifest of about a million regions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// See the module. Cheap to clone.
+/// A backup location: a directory or a bucket prefix. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Place {
     url: String,
     store: Arc<dyn ObjectStore>,
-    /// The path, if it is no bucket.
+    /// The directory's path, or `None` for a bucket.
     pub(crate) dir: Option<PathBuf>,
 }
 
 impl Place {
-    /// The URL for what a user typed; a relative path starts at the current directory.
+    /// Converts user input into a URL. A relative path is resolved against the current directory.
     pub fn url_of(text: &str) -> Result<String, Error> {
         let refuse = |problem: &str| Err(Error::Refused(problem.to_owned()));
         let (scheme, rest) = text.split_once("://").unwrap_or(("file", text));
@@ -67,7 +67,7 @@ impl Place {
         }
     }
 
-    /// Reads the credentials for a URL; the place itself is not touched.
+    /// Opens a location, reading its credentials without accessing the storage.
     pub fn open(url: &str) -> Result<Place, Error> {
         let url = Place::url_of(url)?;
         let (scheme, rest) = url.split_once("://").expect("a URL has a scheme");
@@ -91,7 +91,7 @@ impl Place {
         })
     }
 
-    /// A place for the simulator.
+    /// Creates an in-memory location for the simulator.
     pub fn in_memory() -> Place {
         Place {
             url: "memory://".to_owned(),
@@ -100,12 +100,13 @@ impl Place {
         }
     }
 
-    /// Its URL.
+    /// Returns the location's URL.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Marks an empty place as a cluster's own, and refuses one that holds anything else.
+    /// Claims an empty location for a cluster. Fails if it holds anything other than that cluster's
+    /// backups.
     pub async fn claim(&self, cluster_id: u64) -> Result<(), Error> {
         let own = format!("backups of cluster {cluster_id}\n");
         let other = match self.get(MARKER).await? {
@@ -134,7 +135,7 @@ impl Place {
         )))
     }
 
-    /// Refuses a place that no cluster has claimed.
+    /// Fails if no cluster has claimed the location.
     pub async fn check_claimed(&self) -> Result<(), Error> {
         self.get(MARKER).await?.map(drop).ok_or_else(|| {
             Error::Refused(format!(
@@ -144,13 +145,13 @@ impl Place {
         })
     }
 
-    /// The names of all backups, oldest first.
+    /// Returns the ids of all backups, oldest first.
     pub async fn ids(&self) -> Result<Vec<String>, Error> {
         self.check_claimed().await?;
         Ok(self.list("backups").await?.into_keys().collect())
     }
 
-    /// The manifest of a backup, or of the newest one.
+    /// Reads the manifest of the backup `id`, or of the newest backup if `id` is `None`.
     pub async fn manifest(&self, id: Option<&str>) -> Result<Manifest, Error> {
         let id = match id {
             Some(id) => Some(id.to_owned()),
@@ -167,24 +168,24 @@ impl Place {
             .ok_or_else(|| self.unknown(&id))
     }
 
-    /// The names of the backups that were verified.
+    /// Returns the ids of the verified backups.
     pub async fn verified(&self) -> Result<Vec<String>, Error> {
         Ok(self.list("verified").await?.into_keys().collect())
     }
 
-    /// Notes that a backup was verified.
+    /// Records that a backup was verified.
     pub async fn mark_verified(&self, id: &str) -> Result<(), Error> {
         self.put(&format!("verified/{id}"), Bytes::new()).await
     }
 
-    /// The contents of a file, unchecked.
+    /// Reads the contents of a file without verifying them.
     pub async fn read_file(&self, file: &File) -> Result<Bytes, Error> {
         self.get(&format!("data/{}", file.sha256))
             .await?
             .ok_or_else(|| self.missing(file))
     }
 
-    /// Refuses files that are missing or have another size.
+    /// Fails if any file is missing or has the wrong size.
     pub(crate) async fn check_files(&self, files: &[&File]) -> Result<(), Error> {
         let found = self.list("data").await?;
         files
@@ -210,7 +211,8 @@ impl Place {
             .transpose()
     }
 
-    /// The files of a folder, by name. Hidden ones, as file managers leave them, do not count.
+    /// Lists the files of a folder, keyed by name. Ignores hidden files, such as those that file
+    /// managers create.
     pub(crate) async fn list(&self, folder: &str) -> Result<BTreeMap<String, ObjectMeta>, Error> {
         let named = |it: ObjectMeta| (it.location.filename().unwrap_or_default().to_owned(), it);
         let found = self
@@ -239,11 +241,12 @@ impl Place {
         }
     }
 
-    /// Returns the size and time of a file, if it is there.
+    /// Returns the size and modification time of a file, if it exists.
     pub(crate) async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
         match self.store.head(&name.into()).await {
             Ok(found) => Ok(Some(found)),
-            // S3 refuses instead, if the credentials may list only a part of the bucket.
+            // S3 reports a missing file as "access denied" if the credentials can list only part of
+            // the bucket.
             Err(StoreError::NotFound { .. } | StoreError::PermissionDenied { .. }) => Ok(None),
             Err(error) => Err(self.failed("read", name, &error)),
         }
@@ -283,7 +286,8 @@ impl Place {
         };
         let (url, cause) = (&self.url, cause(error));
         let sentence = format!("cannot {verb} {url}/{name} ({cause}): check {remedy}");
-        // The library retries the errors that may pass, and has no type for having given up.
+        // The library retries temporary errors but has no error type for exhausted retries, so
+        // match the message.
         match error.to_string().contains(" retries, max_retries: ") {
             true => Error::Outage(sentence),
             false => Error::Refused(sentence),

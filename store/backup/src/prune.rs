@@ -1,4 +1,4 @@
-//! Removes backups, and then the files that no backup names.
+//! Removes backups, and then the files that no remaining backup references.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -9,25 +9,25 @@ use crate::{Error, Place, manifest};
 /// The backups to remove.
 #[derive(Clone, Debug)]
 pub enum Removal {
-    /// These.
+    /// The backups with these ids.
     Named(Vec<String>),
-    /// All but so many of the newest.
+    /// All backups except the given number of newest ones.
     AllBut(NonZeroUsize),
 }
 
-/// The backups and files of a removal.
+/// The backups and files that a removal deletes.
 #[derive(Clone, Debug)]
 pub struct Pruned {
-    /// Names of the backups.
+    /// Ids of the backups.
     pub backups: Vec<String>,
     /// Names of the files.
     pub files: Vec<String>,
-    /// Size of the files.
+    /// Total size of the files in bytes.
     pub bytes: u64,
 }
 
 impl Place {
-    /// Works out what a removal would take.
+    /// Computes the backups and files that a removal would delete.
     pub async fn plan_removal(&self, removal: &Removal) -> Result<Pruned, Error> {
         let ids = self.ids().await?;
         let backups = match removal {
@@ -52,7 +52,7 @@ impl Place {
         })
     }
 
-    /// Carries a removal out. The next one completes one that is interrupted.
+    /// Executes a removal. If it is interrupted, the next removal completes it.
     pub async fn remove(&self, removal: &Removal) -> Result<Pruned, Error> {
         self.check_claimed().await?;
         let work = async {
@@ -81,7 +81,7 @@ impl Place {
     }
 }
 
-/// Makes the removal of manifests durable, and removes the halves of files that killed stores have left.
+/// Makes the removal of manifests durable, and deletes partial files left by killed stores.
 fn tidy(dir: &Path) -> std::io::Result<()> {
     if dir.join("backups").exists() {
         std::fs::File::open(dir.join("backups"))?.sync_all()?;

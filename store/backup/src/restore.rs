@@ -1,4 +1,5 @@
-//! Has leaders read the files of a backup, to compare them with their regions or to write them.
+//! Coordinates a restore. Region leaders read the backup's files and either compare them with their
+//! regions or write them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,40 +18,40 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, Patience, lengthy, no_leader, patiently};
 use crate::{Error, Place, manifest};
 
-/// Regions are cut beforehand so that each gets about so many bytes of files.
+/// Regions are pre-split so that each receives about this many bytes of files.
 const REGION_BYTES: u64 = 32 << 20;
 
-/// Keys of one split, as placement allows.
+/// Maximum number of keys per split request, as limited by the placement driver.
 const SPLIT_KEYS_MAX: usize = 64;
 
-/// One reading of all files.
+/// The action of one pass over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
-    /// Checks the files and compares them with the cluster.
+    /// Verifies the files and compares them with the cluster.
     Compare,
-    /// Writes their keys.
+    /// Writes all keys, overwriting existing values.
     Write,
-    /// Writes the keys that have no value when it reaches them.
+    /// Writes only the keys that have no value when the pass reaches them.
     Add,
 }
 
-/// The keys of a backup that begin with a prefix, on their way into a cluster.
+/// A restore of the backup's keys with a given prefix into a cluster.
 #[derive(Debug)]
 pub struct Restore<'a> {
-    /// The cluster that gets them.
+    /// The target cluster.
     pub cluster: &'a Cluster,
-    /// The place of the backup.
+    /// The backup's location.
     pub place: &'a Place,
-    /// The backup.
+    /// The backup's manifest.
     pub manifest: &'a Manifest,
-    /// The prefix in the backup.
+    /// The prefix that selects keys in the backup.
     pub prefix: Bytes,
-    /// The prefix in the cluster.
+    /// The prefix that replaces `prefix` in the cluster.
     pub new_prefix: Bytes,
 }
 
 impl Restore<'_> {
-    /// The files that may hold such keys.
+    /// Returns the files that may contain keys with the prefix.
     pub fn files(&self) -> Vec<&File> {
         let prefix = &self.prefix;
         let may_hold = |it: &&File| {
@@ -59,7 +60,8 @@ impl Restore<'_> {
         manifest::files(self.manifest).filter(may_hold).collect()
     }
 
-    /// Takes a pass. `advanced` hears of the bytes of each step and of all keys so far.
+    /// Runs one pass. After each step, calls `advanced` with the bytes of that step and the total
+    /// number of keys so far.
     pub async fn run(&self, pass: Pass, advanced: impl Fn(u64, u64)) -> Result<Tally, Error> {
         let files = self.files();
         patiently(|| self.place.check_files(&files)).await?;
@@ -96,7 +98,7 @@ impl Restore<'_> {
         Ok(total.into_inner())
     }
 
-    /// Goes through a file from a key on, as far as the region of that key reaches.
+    /// Processes a file from `key` to the end of the region that contains `key`.
     async fn step(
         &self,
         file: &File,
@@ -134,7 +136,8 @@ impl Restore<'_> {
         [&self.new_prefix, rest].concat().into()
     }
 
-    /// Cuts regions while they are empty and cheap to move. One that is not cut now splits later by its size.
+    /// Pre-splits regions while they are empty and cheap to move. A region that is not split here
+    /// splits later by size.
     async fn split(&self) -> Result<(), Error> {
         let (mut borders, mut bytes) = (BTreeSet::new(), 0);
         for file in self.files() {
@@ -178,7 +181,7 @@ impl Restore<'_> {
     }
 }
 
-/// Whether a key of a family lies in a range of routing keys.
+/// Returns whether a range of routing keys contains `key` of the given family.
 pub fn contains(bounds: &Bounds<'_>, family: Family, key: &[u8]) -> bool {
     match family {
         Family::Raw => bounds.contains_raw(key),

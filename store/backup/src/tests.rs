@@ -59,7 +59,7 @@ async fn backups_and_removals_exclude_each_other() {
         refused
             .expect_err("locked")
             .to_string()
-            .starts_with("a backup is under way")
+            .starts_with("a backup is in progress")
     );
     let backup = || place.locked(Holder::Backup, async { Ok(()) });
     assert!(place.locked(Holder::Removal, backup()).await.is_err());
@@ -67,7 +67,7 @@ async fn backups_and_removals_exclude_each_other() {
     let protected = |error| panic!("{error}");
     let refused = place.while_reading(protected, place.remove(&removal)).await;
     let refused = refused.expect("no removal runs").expect_err("it is read");
-    assert!(refused.to_string().starts_with("a restore is under way"));
+    assert!(refused.to_string().starts_with("a restore is in progress"));
     assert_eq!(place.while_reading(protected, backup()).await, Ok(Ok(())));
     assert!(place.remove(&removal).await.is_ok());
 }
