@@ -1,4 +1,4 @@
-//! Changes of the policy, and why one is refused.
+//! Changes to the access policy, and the reasons for rejecting them.
 
 use std::fmt;
 
@@ -6,66 +6,70 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Grant, Level, Policy, Scope, Secret, User};
 
-/// The policy travels as one message and is one row. This is room for several thousand users.
+/// Maximum size of the encoded policy, which is sent as one message and stored as one row. Enough
+/// for several thousand users.
 const POLICY_BYTES_MAX: usize = 2 << 20;
-/// Grants of one user or role: a request looks through all of them.
+/// Maximum number of grants per user or role, because each request searches all of them.
 const GRANTS_MAX: usize = 256;
-/// The length of a common name in a certificate.
+/// Maximum length of a name, equal to that of a certificate's common name.
 const NAME_BYTES_MAX: usize = 64;
-/// The start of the transactional keys of keyspaces, which stand among all other transactional keys.
+/// The prefix of keyspaces' transactional keys, which share one key range with all other
+/// transactional keys.
 const KEYSPACES: &[u8] = b"x\0";
 
 /// A user or a role, by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
-    /// A user.
+    /// The user with this name.
     User(String),
-    /// A role.
+    /// The role with this name.
     Role(String),
 }
 
-/// One step of a change. `Display` shows no secret.
+/// One step of a policy change. Its `Display` output contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// Adds a user or a role without grants.
     Add(Holder),
-    /// Removes one; the users of a role lose it.
+    /// Removes a user or a role. A removed role is unassigned from its users.
     Remove(Holder),
     /// Adds a grant.
     Grant(Holder, Grant),
     /// Removes a grant.
     Revoke(Holder, Grant),
-    /// Gives a user a role.
+    /// Assigns a role to a user.
     Assign {
-        /// The user.
+        /// The user's name.
         user: String,
-        /// The role.
+        /// The role's name.
         role: String,
     },
-    /// Takes a role from a user.
+    /// Removes a role from a user.
     Unassign {
-        /// The user.
+        /// The user's name.
         user: String,
-        /// The role.
+        /// The role's name.
         role: String,
     },
-    /// Gives a user a new secret; the present one stays valid beside it.
+    /// Adds a new secret to a user. The current secret remains valid.
     AddSecret(String, Secret),
-    /// Leaves a user only its newest secret.
+    /// Removes all of a user's secrets except the newest.
     DropOldSecret(String),
-    /// Enforces grants.
+    /// Starts enforcing grants.
     Enable,
     /// Stops enforcing grants.
     Disable,
 }
 
-/// Why the policy stays as it is.
+/// The reason a policy change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the sentences explain variants and fields")]
 pub enum Refusal {
-    #[error("{0:?} is no name: use 1 to {NAME_BYTES_MAX} letters, digits, spaces and . _ - @")]
+    #[error(
+        "{0:?} is not a valid name: use 1 to {NAME_BYTES_MAX} letters, digits, spaces and . _ - @"
+    )]
     Name(String),
     #[error("{0} exists already: choose another name, or remove it first")]
     Exists(Holder),
@@ -97,17 +101,18 @@ pub enum Refusal {
 }
 
 impl Change {
-    /// The form in which steps are sent and logged.
+    /// Encodes steps in the form in which they are sent and logged.
     pub fn encode(steps: &[Change]) -> Vec<u8> {
         serde_json::to_vec(steps).expect("all keys are text")
     }
 
-    /// Reads that form.
+    /// Decodes the output of `encode`. Returns `None` if it is invalid.
     pub fn decode(bytes: &[u8]) -> Option<Vec<Change>> {
         serde_json::from_slice(bytes).ok()
     }
 
-    /// The grant that a user needs for this step; `None`: it changes the user's own secret.
+    /// Returns the grant that `user` needs for this step, or `None` if the step only changes that
+    /// user's own secret.
     pub fn needs(&self, user: &str) -> Option<Grant> {
         match self {
             Change::AddSecret(name, _) | Change::DropOldSecret(name) if name == user => None,
@@ -121,10 +126,10 @@ impl Change {
 }
 
 impl Policy {
-    /// The next revision, with all steps made.
+    /// Returns the next revision of the policy, with all `steps` applied.
     ///
     /// # Errors
-    /// One step is refused, or their result is.
+    /// Fails if a step is invalid, or if the resulting policy is.
     pub fn with(&self, steps: &[Change]) -> Result<Policy, Refusal> {
         let mut next = self.clone();
         next.revision += 1;
@@ -191,7 +196,7 @@ impl Policy {
         Ok(())
     }
 
-    /// Whether a user or a role may be called so.
+    /// Returns whether `name` is a valid name for a user or a role.
     pub fn is_name(name: &str) -> bool {
         (1..=NAME_BYTES_MAX).contains(&name.len())
             && name.trim() == name
@@ -200,8 +205,9 @@ impl Policy {
                 .all(|it| it.is_alphanumeric() || " ._-@".contains(it))
     }
 
-    /// Refuses a grant that includes another one or is included: revoking the lesser would then seem to forbid
-    /// something and would not. A higher level on a part of a scope is no such case.
+    /// Adds a grant. Rejects one that includes, or is included in, an existing grant, because
+    /// revoking the narrower one would then have no effect. A higher level on part of a scope is
+    /// allowed.
     fn grant(&mut self, holder: &Holder, wanted: &Grant) -> Result<(), Refusal> {
         if let Scope::Prefix(prefix) = &wanted.scope
             && (KEYSPACES.starts_with(prefix) || prefix.starts_with(KEYSPACES))

@@ -1,4 +1,4 @@
-//! One grant: a level on a scope.
+//! Grants, each of which allows an access level on a scope of keys.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tinykv_keys::{KeyspaceMode, prefixed_key};
 
-/// How much is allowed. Each level includes those before it.
+/// An access level. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
@@ -14,11 +14,12 @@ pub enum Level {
     Read,
     /// Write and delete keys.
     Write,
-    /// Grant and revoke within the scope. On the cluster: manage users, stores, regions and settings.
+    /// Grant and revoke within the scope. With cluster scope, also manage users, stores, regions
+    /// and settings.
     Admin,
 }
 
-/// The keys that a grant is about, raw and transactional ones alike.
+/// The keys that a grant covers, both raw and transactional.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -28,35 +29,35 @@ pub enum Scope {
     Prefix(Vec<u8>),
     /// Keys of one keyspace.
     Keyspace {
-        /// Its id.
+        /// The keyspace id.
         id: u32,
-        /// The start of the keys within it; may be empty.
+        /// The key prefix within the keyspace; may be empty.
         prefix: Vec<u8>,
     },
 }
 
-/// The kinds of keys that are stored apart.
+/// The kinds of keys that are stored separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     /// Raw keys outside keyspaces.
     Raw,
-    /// Raw keys behind the prefix of their keyspace.
+    /// Raw keys that carry the prefix of their keyspace.
     KeyspaceRaw,
     /// Transactional keys, with or without the prefix of a keyspace.
     Transactional,
 }
 
-/// A level on a scope.
+/// A permission: an access level on a scope of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// How much is allowed.
+    /// The access level.
     pub level: Level,
-    /// On which keys.
+    /// The keys covered.
     pub scope: Scope,
 }
 
 impl Scope {
-    /// Whether every key of the other scope lies in this one.
+    /// Returns whether this scope covers every key of `other`.
     pub fn contains(&self, other: &Scope) -> bool {
         match (self, other) {
             (Scope::Cluster, _) => true,
@@ -72,7 +73,8 @@ impl Scope {
         }
     }
 
-    /// The start of its keys of a family, as requests carry them; `None` if it has no such keys.
+    /// Returns the prefix of this scope's keys in `family`, as they appear in requests, or `None`
+    /// if it has no such keys.
     pub(crate) fn prefix(&self, family: Family) -> Option<Cow<'_, [u8]>> {
         match (self, family) {
             (Scope::Cluster, _) => Some(Cow::Borrowed(&[])),
@@ -89,13 +91,13 @@ impl Scope {
 }
 
 impl Grant {
-    /// The grant of an administrator of the cluster.
+    /// The grant of a cluster administrator.
     pub const EVERYTHING: Grant = Grant {
         level: Level::Admin,
         scope: Scope::Cluster,
     };
 
-    /// Whether the other grant allows nothing beyond this one.
+    /// Returns whether this grant allows everything that `other` allows.
     pub fn includes(&self, other: &Grant) -> bool {
         self.level >= other.level && self.scope.contains(&other.scope)
     }

@@ -1,14 +1,15 @@
-//! Users, roles and grants: who may do what. Pure: no I/O, clock or randomness.
+//! Access control: users, roles and grants. The crate is pure, with no I/O, clock or randomness.
 //!
-//! The [`Policy`] is part of placement's replicated state and is altered by a [`Change`]. Every process keeps a
-//! copy and asks it for the [`Rights`] of a user at each request.
+//! The [`Policy`] is part of the placement driver's replicated state and is modified by a
+//! [`Change`]. Every process keeps a copy and looks up the user's [`Rights`] in it on each request.
 //!
 //! # Invariants
 //!
-//! * Nothing is allowed without a grant, and a range only if all of it is granted (P1).
-//! * While authentication is enabled, at least one user administers the cluster (P2).
-//! * Grants on prefixes and grants on keyspaces never reach each other's keys.
-//! * A password is kept only as its Argon2id hash ([`Secret`]).
+//! * Nothing is allowed without a grant, and a range is allowed only if grants cover all of it
+//!   (P1).
+//! * While authentication is enabled, at least one user is a cluster administrator (P2).
+//! * Grants on prefixes and grants on keyspaces never cover each other's keys.
+//! * A password is stored only as its Argon2id hash ([`Secret`]).
 
 mod change;
 mod grant;

@@ -1,4 +1,4 @@
-//! Passwords and tokens: as clients send them, and as they are kept.
+//! Passwords and tokens, in the form that clients send and in the stored form.
 
 use std::fmt;
 use std::hint::black_box;
@@ -10,16 +10,16 @@ use subtle::ConstantTimeEq;
 
 use crate::Policy;
 
-/// The longest password or token.
+/// Maximum length of a password or token, in bytes.
 pub const SECRET_BYTES_MAX: usize = 1024;
 
-/// A token is this, its user's name in Base64, a dot and random bytes in Base64.
+/// The prefix of a token. It is followed by the Base64 user name, a dot, and Base64 random bytes.
 const TOKEN_START: &str = "tinykv1.";
 
-/// The name and the secret that a client claims. `Debug` shows no secret.
+/// The user name and secret that a client presents. Its `Debug` output omits the secret.
 #[derive(Clone)]
 pub struct Login {
-    /// A possible name of a user.
+    /// A syntactically valid user name. The user may not exist.
     pub user: String,
     /// The password, or the whole token.
     pub secret: Vec<u8>,
@@ -34,7 +34,8 @@ pub struct Secret {
 }
 
 impl Login {
-    /// A name and a password; `None` if no user can have them.
+    /// Creates a login from a name and a password. Returns `None` if the name is invalid or the
+    /// password is too long.
     pub fn new(user: &[u8], secret: &[u8]) -> Option<Login> {
         let user = str::from_utf8(user)
             .ok()
@@ -45,19 +46,19 @@ impl Login {
         })
     }
 
-    /// A new token for a user.
+    /// Builds a new token for `user` from random bytes.
     pub fn token(user: &str, random: &[u8; 32]) -> String {
         let [user, random] = [user.as_bytes(), random].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it));
         format!("{TOKEN_START}{user}.{random}")
     }
 
-    /// Reads a token.
+    /// Parses a token.
     pub fn from_token(token: &[u8]) -> Option<Login> {
         let (user, _) = split(token.strip_prefix(TOKEN_START.as_bytes())?, b'.')?;
         Login::new(&BASE64_URL_SAFE_NO_PAD.decode(user).ok()?, token)
     }
 
-    /// Reads the header `authorization`: `Basic` (RFC 7617), or `Bearer` with a token.
+    /// Parses an `authorization` header: `Basic` (RFC 7617), or `Bearer` with a token.
     pub fn from_header(header: &[u8]) -> Option<Login> {
         let (scheme, rest) = split(header, b' ')?;
         match &scheme.to_ascii_lowercase()[..] {
@@ -71,8 +72,8 @@ impl Login {
         }
     }
 
-    /// The secret that this login proves. A failure takes the same time however many there are, so it does not
-    /// tell whether the user exists.
+    /// Returns the secret that this login matches, if any. A failure takes the same time regardless
+    /// of the number of secrets, so it does not reveal whether the user exists.
     pub fn verify(&self, secrets: &[Secret]) -> Option<Secret> {
         (0..Secret::PER_USER_MAX).find_map(|at| {
             let secret = secrets.get(at).copied();
@@ -84,7 +85,8 @@ impl Login {
 }
 
 impl Secret {
-    /// The present secret, and the former one during a rotation.
+    /// Maximum number of secrets per user: the current one and, during a rotation, the previous
+    /// one.
     pub(crate) const PER_USER_MAX: usize = 2;
 
     /// Hashes a password or token with a random salt. It takes tens of milliseconds.

@@ -1,4 +1,4 @@
-//! All users and roles, and the questions that requests ask of them.
+//! The set of users and roles, and the permission checks that requests make against it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,34 +7,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Family, Grant, Level, Secret};
 
-/// All users and roles of a cluster. It is stored and sent as JSON; a field that a release does not know makes
-/// it unreadable there, since the field might forbid something.
+/// All users and roles of a cluster, stored and sent as JSON. A release refuses to decode a policy
+/// with an unknown field, because that field might restrict access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// Grows by one with each change.
+    /// The revision number, incremented by each change.
     pub revision: u64,
     /// Whether grants are enforced.
     pub is_enabled: bool,
-    /// By name.
+    /// The users, keyed by name.
     pub users: BTreeMap<String, User>,
-    /// Grants that several users share, by name.
+    /// The roles, keyed by name. A role is a set of grants that several users share.
     pub roles: BTreeMap<String, Vec<Grant>>,
 }
 
-/// A person or a program.
+/// The account of a person or a program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The present password or token, then the former one while it is still valid. None: certificates only.
+    /// The current password or token, followed by the previous one while it is still valid. Empty
+    /// if the user authenticates only by certificate.
     pub secrets: Vec<Secret>,
-    /// Its own grants.
+    /// The user's own grants.
     pub grants: Vec<Grant>,
-    /// Roles whose grants it has, too.
+    /// The roles whose grants the user also has.
     pub roles: BTreeSet<String>,
 }
 
-/// The grants of one user, its roles' included.
+/// The effective grants of one user, including those of its roles.
 #[derive(Clone, Copy, Debug)]
 pub struct Rights<'a> {
     policy: &'a Policy,
@@ -42,41 +43,42 @@ pub struct Rights<'a> {
 }
 
 impl Policy {
-    /// The rights of a user, if it exists.
+    /// Returns the rights of a user, or `None` if the user does not exist.
     pub fn rights(&self, name: &str) -> Option<Rights<'_>> {
         let user = self.users.get(name)?;
         Some(Rights { policy: self, user })
     }
 
-    /// Whether a user administers the cluster.
+    /// Returns whether the user is a cluster administrator.
     pub fn is_administrator(&self, name: &str) -> bool {
         self.rights(name)
             .is_some_and(|it| it.includes(&Grant::EVERYTHING))
     }
 
-    /// The stored form.
+    /// Encodes the policy in its stored form.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are text")
     }
 
-    /// Reads the stored form; `None` if it is damaged or of a later release.
+    /// Decodes the stored form. Returns `None` if it is corrupt or was written by a later release.
     pub fn decode(bytes: &[u8]) -> Option<Policy> {
         serde_json::from_slice(bytes).ok()
     }
 }
 
 impl<'a> Rights<'a> {
-    /// Whether one of the grants allows all that this one does.
+    /// Returns whether one of the user's grants allows everything that `grant` allows.
     pub fn includes(self, grant: &Grant) -> bool {
         self.grants().any(|own| own.includes(grant))
     }
 
-    /// Whether a key is granted.
+    /// Returns whether the user has access to `key` at `level`.
     pub fn has_key(self, level: Level, family: Family, key: &[u8]) -> bool {
         self.prefix_of(level, family, key).is_some()
     }
 
-    /// Whether all keys from `lower` up to and without `upper` are granted. An empty `upper` is no bound.
+    /// Returns whether the user has access at `level` to all keys in `lower..upper`. An empty
+    /// `upper` means unbounded.
     pub fn has_range(self, level: Level, family: Family, lower: &[u8], upper: &[u8]) -> bool {
         let mut next = lower.to_vec();
         while let Some(prefix) = self.prefix_of(level, family, &next) {

@@ -1,25 +1,28 @@
-//! Slows down the guessing of passwords, by user and by address.
+//! Throttles password guessing, per user and per address.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Failures that cost no wait: people mistype.
+/// Number of failures allowed without a delay, because people mistype.
 const FAILURES_FREE: u32 = 3;
-/// The wait after one more; it doubles with each further failure.
+/// The delay after the first failure beyond the free ones. It doubles with each further failure.
 const WAIT_MIN: Duration = Duration::from_millis(125);
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Failures are forgotten after so long without another one.
+/// Time without a new failure after which earlier failures are forgotten.
 const MEMORY: Duration = Duration::from_secs(60);
-/// Pairs of user and address that are remembered as good; beyond it, all are forgotten.
+/// Maximum number of remembered (user, address) pairs with a successful login. At the limit, the
+/// set is cleared.
 const KNOWN_MAX: usize = 16_384;
 
-/// Recent failures. Each costs a slow hash, so a minute holds a few thousand at most.
+/// A record of recent login failures. Its size is bounded because each failure costs a slow hash,
+/// which allows at most a few thousand per minute.
 #[derive(Debug, Default)]
 pub struct Throttle {
-    /// How many there were, and when the last one was.
+    /// The number of failures and the time of the last one, per source.
     failures: BTreeMap<Source, (u32, Duration)>,
-    /// Failures elsewhere do not slow a user at an address where it has logged in before.
+    /// The addresses from which each user has logged in before. Failures from other addresses do
+    /// not delay the user at these.
     known: BTreeSet<(String, IpAddr)>,
 }
 
@@ -30,7 +33,7 @@ enum Source {
 }
 
 impl Throttle {
-    /// How long an attempt has to wait before it is looked at.
+    /// Returns the time that a login attempt must wait before it is verified.
     pub fn wait(&self, user: &str, address: IpAddr, now: Duration) -> Duration {
         let wait = |source| {
             let (count, last) = self.failures.get(&source)?;
@@ -44,7 +47,7 @@ impl Throttle {
             .unwrap_or_default()
     }
 
-    /// Counts a wrong password.
+    /// Records a failed login.
     pub fn on_failure(&mut self, user: &str, address: IpAddr, now: Duration) {
         self.failures.retain(|_, (_, last)| *last + MEMORY > now);
         for source in [Source::User(user.to_owned()), Source::Address(address)] {
@@ -53,7 +56,7 @@ impl Throttle {
         }
     }
 
-    /// Notes a right password.
+    /// Records a successful login.
     pub fn on_success(&mut self, user: &str, address: IpAddr) {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
