@@ -1,5 +1,5 @@
-//! Who a connection is, and which calls it may make. Calls are carried out with the store's own rights, so
-//! this is their only check.
+//! Authenticates connections and authorizes their calls. Calls are executed with the store's own
+//! permissions, so this is their only access check.
 
 use bytes::Bytes;
 use tinykv_access::Family::Raw;
@@ -11,10 +11,11 @@ use crate::command::{Access, Call};
 use crate::glob;
 use crate::reply::Reply;
 
-/// The user that a password without a name belongs to.
+/// The user assumed for a password that is sent without a user name.
 const DEFAULT_USER: &[u8] = b"default";
 
-/// The words of an `AUTH` or a `HELLO … AUTH` that claim an identity: a secret, after a name if there is one.
+/// Returns the credentials in an `AUTH` or `HELLO … AUTH` command: an optional user name, then a
+/// secret.
 pub(super) fn claim(words: &[Bytes]) -> Option<&[Bytes]> {
     let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let mut options = match words {
@@ -30,7 +31,8 @@ pub(super) fn claim(words: &[Bytes]) -> Option<&[Bytes]> {
     options.get(1..3)
 }
 
-/// A token names its user. Clients that were given no name send it alone or for the default user.
+/// Converts credentials into a login. A token identifies its user, so clients without a user name
+/// may send it alone or as the default user's password.
 pub(super) fn login(claim: &[Bytes]) -> Option<Login> {
     match claim {
         [user, secret] if user != DEFAULT_USER => Login::new(user, secret),
@@ -39,7 +41,7 @@ pub(super) fn login(claim: &[Bytes]) -> Option<Login> {
     }
 }
 
-/// Refuses a call that the caller lacks a grant for.
+/// Rejects a call for which the caller lacks a grant.
 pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
     let all_like = |level, pattern: &[u8]| {
         let prefix = glob::prefix(pattern);
@@ -79,7 +81,7 @@ pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
     }
 }
 
-/// A refusal under the code by which Redis's clients know it.
+/// Converts a denial into an error with the code that Redis clients expect.
 pub(super) fn refusal(denial: &Denial) -> Reply {
     Reply::Error(match denial {
         Denial::WrongSecret => {

@@ -1,30 +1,32 @@
-//! Converts the Unix times of Redis commands to and from placement's time.
+//! Converts between the Unix times in Redis commands and placement time.
 //!
-//! Both agree unless a wall clock has jumped, as after a pause of a virtual machine. Placement's time never
-//! jumps: it runs a twentieth faster or slower until it agrees again. Meanwhile a Unix time in a command refers
-//! to this store's wall clock, and is converted to the time that placement will have at that moment.
+//! The two agree unless a wall clock has jumped, for example after a virtual machine was paused.
+//! Placement time never jumps: it runs 5% faster or slower until it agrees again. Until then, a
+//! Unix time in a command refers to this store's wall clock, and is converted to the placement time
+//! expected at that moment.
 
 use std::fmt;
 use std::sync::Arc;
 
 use tinykv_command::value::PlacementTime;
 
-/// Placement's time changes its pace by this fraction while it is corrected.
+/// During a correction, placement time runs faster or slower by `1 / SLEW`.
 const SLEW: i64 = 20;
 
-/// A smaller difference is ignored, so that `EXPIRETIME` returns exactly what `EXPIREAT` was given.
+/// Clock differences up to this size are ignored, so that `EXPIRETIME` returns exactly the time
+/// given to `EXPIREAT`.
 const DIFFERENCE_MS_MIN: u64 = 2_000;
 
-/// Both times at one moment.
+/// Simultaneous readings of placement time and the wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// Placement's time; 0 while it is unknown.
+    /// Placement time, or 0 while it is unknown.
     pub placement: PlacementTime,
     /// The wall clock in milliseconds since 1970.
     pub wall_ms: u64,
 }
 
-/// Reads both times. The default has no difference between them.
+/// A source of both times. The default clock reports no difference between them.
 #[derive(Clone, Default)]
 pub struct Clock(Option<Arc<dyn Fn() -> Times + Send + Sync>>);
 
@@ -54,7 +56,7 @@ impl fmt::Debug for Clock {
 }
 
 impl Times {
-    /// Returns the time that placement will have when the wall clock shows `unix_ms`.
+    /// Returns the placement time at which the wall clock will show `unix_ms`.
     pub(crate) fn to_placement(self, unix_ms: u64) -> PlacementTime {
         let left = difference(unix_ms, self.wall_ms);
         let left = left.saturating_add(self.correction(left / SLEW));
@@ -69,7 +71,8 @@ impl Times {
             .saturating_add_signed(left.saturating_sub(self.correction(left / pace)))
     }
 
-    /// Returns how much placement's time gains if it can be corrected by `most` milliseconds.
+    /// Returns the correction that placement time will receive, limited to `most` milliseconds in
+    /// either direction.
     fn correction(self, most: i64) -> i64 {
         let most = most.max(0);
         difference(self.wall_ms, self.placement.0).clamp(-most, most)

@@ -1,8 +1,9 @@
-//! One connection from its first byte to its last.
+//! Serves one client connection.
 //!
-//! One task owns it: it reads when there is room, begins the calls that may begin, and writes what
-//! is answered. For a client that does not read its answers nothing is begun beyond its bounds,
-//! and its commands are only [read ahead](read_ahead). An idle connection holds no buffer.
+//! A single task owns the connection. It reads when there is room, starts the calls that are ready,
+//! and writes the replies. If a client does not read its replies, no calls start beyond the
+//! connection's limits, and further commands are only [read ahead](read_ahead). An idle connection
+//! holds no buffer.
 
 mod commands;
 mod read_ahead;
@@ -36,10 +37,10 @@ use super::splitter::Splitter;
 use commands::PendingLogin;
 use read_ahead::{Input, ReadAhead};
 
-/// Bytes read at a time.
+/// Size of the read buffer.
 const READ_BYTES: usize = 16 << 10;
 
-/// Serves a connection until either side ends it.
+/// Serves a connection until either side closes it.
 pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop: Stop) {
     let mut connection = Connection::new(&server, &accepted.session);
     let stream = &mut accepted.stream;
@@ -88,8 +89,8 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
     close(stream).await;
 }
 
-/// Says that nothing more comes and takes the last of what the client sends: a connection that is
-/// closed with bytes unread is reset, and the client might never see its last answers.
+/// Shuts down the write side and drains the client's remaining input. Closing a socket with unread
+/// bytes would reset it, and the client might lose its last replies.
 async fn close(stream: &mut Stream) {
     let drain = async {
         stream.shutdown().await?;
@@ -99,35 +100,36 @@ async fn close(stream: &mut Stream) {
         )
         .await
     };
-    // A client that still sends is cut off.
+    // A client that keeps sending is disconnected.
     let _ = timeout(LAST_BYTES_TIME_MAX, drain).await;
 }
 
 struct Connection<'a> {
     server: &'a RespServer,
     session: Session,
-    /// The caller by its certificate, to which `RESET` returns.
+    /// The identity from the client certificate, which `RESET` restores.
     certified: &'a security::Session,
-    /// The caller whose grants count.
+    /// The current identity, whose grants are checked.
     caller: security::Session,
-    /// Bytes read while it has never had an identity; `None` once it has, or needs none.
+    /// Number of bytes read before authentication, or `None` if the client has authenticated or
+    /// does not need to.
     stranger_bytes: Option<usize>,
-    /// Nothing more is read while a secret is checked.
+    /// The login whose secret is being verified. Reading pauses until it completes.
     login: Option<PendingLogin>,
-    /// Whether TLS holds back nothing of what was written.
+    /// Whether the TLS layer has flushed everything written to it.
     is_flushed: bool,
     ahead: ReadAhead,
     splitter: Splitter,
     pipeline: Pipeline,
-    /// Answers on their way.
+    /// Encoded replies waiting to be written.
     out: BytesMut,
-    /// How the next answer is encoded.
+    /// The protocol version used to encode the next reply.
     protocol: Protocol,
-    /// Whether more commands may come.
+    /// Whether the connection still accepts commands.
     reading: bool,
-    /// What the server counts for it.
+    /// The number of bytes charged to this connection in the server's total.
     counted: usize,
-    /// Since when it waits for other connections to hold less.
+    /// The time at which the connection began waiting for other connections to free memory.
     waits_since: Option<Instant>,
 }
 
@@ -159,8 +161,8 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// A call that may begin now and within bounds. The one whose answer must leave next may
-    /// always begin once nothing else is under way.
+    /// Starts a ready call if the limits allow it. The call whose reply is due next may always
+    /// start once nothing else is in flight.
     fn begin(&mut self) -> Option<(Number, Call)> {
         let running = self.pipeline.running();
         let holds = self.pipeline.bytes() + self.pipeline.expected_bytes() + self.out.len();
@@ -172,7 +174,7 @@ impl<'a> Connection<'a> {
         if within { self.pipeline.begin() } else { None }
     }
 
-    /// Encodes the answers that may leave.
+    /// Encodes the replies that are ready to be sent.
     fn encode(&mut self) {
         while self.out.len() < CONNECTION_BYTES_MAX {
             let Some(answer) = self.pipeline.next_answer() else {
@@ -187,17 +189,17 @@ impl<'a> Connection<'a> {
         self.count();
     }
 
-    /// Whether nothing is left to do.
+    /// Returns whether reading has stopped and all replies have been sent.
     fn is_over(&self) -> bool {
         !self.reading && self.pipeline.len() == 0 && self.out.is_empty() && self.is_flushed
     }
 
-    /// Returns whether answers wait for the socket.
+    /// Returns whether replies are waiting to be written to the socket.
     fn has_output(&self) -> bool {
         !self.out.is_empty() || !self.is_flushed
     }
 
-    /// Whether the connection itself has room for another command.
+    /// Returns whether the per-connection limits allow another command.
     fn takes_more(&self) -> bool {
         self.reading
             && self.login.is_none()
@@ -205,8 +207,9 @@ impl<'a> Connection<'a> {
             && self.pipeline.bytes() + self.out.len() < CONNECTION_BYTES_MAX
     }
 
-    /// Whether all connections together have room, or this one holds so little that it does not
-    /// matter, or it is the one that goes on all the same.
+    /// Returns whether the server-wide memory limit lets this connection continue. It does if the
+    /// total is below the limit, if this connection holds very little, or if it has the turn to
+    /// exceed the limit.
     fn has_room(&self) -> bool {
         self.counted < CONNECTION_BYTES_MIN
             || self.server.has_room()
@@ -217,7 +220,8 @@ impl<'a> Connection<'a> {
                 .take(self.session.id, Instant::now())
     }
 
-    /// Whether it only waits for others to hold less. One that has waited too long is told so.
+    /// Returns whether the connection is blocked only by the server-wide memory limit. Closes it
+    /// with an error if it has waited too long.
     fn waits_for_room(&mut self, input: Option<Input>) -> bool {
         let waits = input.is_none()
             && !self.has_output()
@@ -237,7 +241,7 @@ impl<'a> Connection<'a> {
         true
     }
 
-    /// Reads and writes as far as the socket allows; ready if it did either.
+    /// Reads and writes as much as the socket allows. Returns `Ready` if either made progress.
     fn transfer(
         &mut self,
         stream: &mut Stream,
@@ -269,7 +273,7 @@ impl<'a> Connection<'a> {
         let mut buffer = ReadBuf::uninit(&mut buffer);
         match stream.poll_read(context, &mut buffer) {
             Poll::Pending => return progress,
-            // Many clients hang up without ending TLS.
+            // Many clients disconnect without a TLS shutdown.
             Poll::Ready(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Err(error));
             }
@@ -278,13 +282,13 @@ impl<'a> Connection<'a> {
         Poll::Ready(Ok(()))
     }
 
-    /// Answers a last time.
+    /// Queues a final reply and stops reading commands.
     fn give_up(&mut self, reply: Reply) {
         self.reading = false;
         self.pipeline.push_answer(reply, None);
     }
 
-    /// Tells the server what this connection holds.
+    /// Updates the server's total with this connection's memory usage.
     fn count(&mut self) {
         let queued = self.session.queue.as_ref().map_or(0, Queue::bytes);
         let unsplit = self.ahead.bytes() + self.splitter.held();

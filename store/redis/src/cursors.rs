@@ -1,33 +1,34 @@
-//! Where scans go on: Redis's cursors are integers, ours stand for keys.
+//! Maps Redis's integer `SCAN` cursors to the keys at which scans resume.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Most cursors remembered.
+/// Maximum number of cached cursors.
 const CURSORS_MAX: usize = 16_384;
 
-/// Most bytes of keys remembered.
+/// Maximum total size of the cached keys.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Cursors fit into 53 bits, which every language has as an integer.
+/// Size of the first cursor in bits. Cursors then fit in 53 bits, which every language can
+/// represent as an integer.
 const FIRST_BITS: u32 = 52;
 
-/// The scans of a server that are not finished. Of too many, the oldest are forgotten. A cursor may
-/// be used again as long as it is remembered, as an asker does that got no answer.
+/// The cursors of a server's unfinished scans. The oldest are evicted at the limits. A cursor can
+/// be reused while it is cached, for example by a client that retries after a lost reply.
 #[derive(Debug)]
 pub(super) struct Cursors {
-    /// Where each goes on. They are given in rising order.
+    /// The resume key of each cursor. Cursors are allocated in increasing order.
     keys: BTreeMap<u64, Bytes>,
-    /// Bytes of `keys`.
+    /// Total size of the keys in `keys`.
     bytes: usize,
-    /// The next cursor to give.
+    /// The next cursor to allocate.
     next: u64,
 }
 
 impl Cursors {
-    /// No scans yet. A random start keeps cursors of an earlier process, or of another store, from
-    /// being mistaken for these.
+    /// Creates an empty cache. The first cursor is random, so that cursors of an earlier process or
+    /// of another store are not mistaken for these.
     pub(super) fn new(random: u64) -> Cursors {
         Cursors {
             keys: BTreeMap::new(),
@@ -36,7 +37,8 @@ impl Cursors {
         }
     }
 
-    /// A cursor that goes on at a key, of which a copy is kept: nothing pins the page it stood in.
+    /// Allocates a cursor that resumes at `key`. The key is copied so that it does not keep its
+    /// page in memory.
     pub(super) fn give(&mut self, key: &[u8]) -> u64 {
         let cursor = self.next;
         self.next += 1;
@@ -51,7 +53,7 @@ impl Cursors {
         cursor
     }
 
-    /// Where a cursor goes on.
+    /// Returns the key at which `cursor` resumes.
     pub(super) fn find(&self, cursor: u64) -> Option<Bytes> {
         self.keys.get(&cursor).cloned()
     }

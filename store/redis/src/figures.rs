@@ -1,4 +1,4 @@
-//! What a server counts.
+//! The server's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,11 +13,11 @@ use super::command::Facts;
 /// Counts connections, commands and errors.
 #[derive(Debug, Default)]
 pub(super) struct Figures {
-    /// Connections that are open.
+    /// Number of open connections.
     connections: Gauge,
-    /// Connections since the start.
+    /// Number of connections accepted since startup.
     accepted: Counter,
-    /// Connections refused because there were too many.
+    /// Number of connections rejected because of the connection limit.
     refused: Counter,
     commands: Family<Named, Counter>,
     /// The sum of `commands`.
@@ -34,7 +34,7 @@ struct Named {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Kind {
-    /// The first word of the error.
+    /// The error's category, derived from its first word.
     kind: &'static str,
 }
 
@@ -82,7 +82,7 @@ impl Figures {
         self.commands_total.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// An error was answered with this text.
+    /// Counts an error reply with the given text.
     pub(super) fn on_error(&self, text: &str) {
         let kind = match text.split(' ').next() {
             Some("UNDETERMINED") => "undetermined",
@@ -94,7 +94,7 @@ impl Figures {
         self.errors_total.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Adds to what `INFO` tells.
+    /// Copies the counters that `INFO` reports into `facts`.
     pub(super) fn tell(&self, facts: &mut Facts) {
         facts.connections = u64::try_from(self.connections.get()).unwrap_or(0);
         facts.connections_total = self.accepted.get();

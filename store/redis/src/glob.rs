@@ -1,14 +1,16 @@
-//! Patterns of keys as Redis has them: `*`, `?`, `[a-c]`, `[^x]` and `\` before any of these.
+//! Redis's glob patterns for keys: `*`, `?`, `[a-c]`, `[^x]`, and `\` to escape any of these.
 
 use bytes::Bytes;
 
-/// Longest pattern in bytes; matching takes at worst its length times that of the text.
+/// Maximum pattern length in bytes. Matching takes time proportional to the pattern length times
+/// the text length in the worst case.
 pub(super) const PATTERN_BYTES_MAX: usize = 1024;
 
-/// Whether the whole of a text matches.
+/// Returns whether the pattern matches all of `text`.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut seen) = (0, 0);
-    // Behind the last `*`, and how much of the text it has swallowed so far.
+    // The backtracking point: the pattern offset after the last `*`, and the text offset it has
+    // consumed up to.
     let mut star: Option<(usize, usize)> = None;
     loop {
         if pattern.get(at) == Some(&b'*') {
@@ -34,7 +36,7 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// The bytes that every matching text begins with.
+/// Returns the literal prefix that every matching text starts with.
 pub(super) fn prefix(pattern: &[u8]) -> Bytes {
     let mut prefix = Vec::new();
     let mut rest = pattern;
@@ -49,7 +51,8 @@ pub(super) fn prefix(pattern: &[u8]) -> Bytes {
     }
 }
 
-/// The first key behind all that begin with a prefix; empty if there is none.
+/// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
+/// unbounded.
 pub(super) fn behind(prefix: &[u8]) -> Bytes {
     let end = prefix.iter().rposition(|byte| *byte != 0xFF);
     let Some(end) = end else {
@@ -60,7 +63,8 @@ pub(super) fn behind(prefix: &[u8]) -> Bytes {
     Bytes::from(behind)
 }
 
-/// Where the pattern goes on if what stands at a place, which is no `*`, matches this byte.
+/// Matches `byte` against the pattern element at `at`, which must not be `*`. Returns the offset of
+/// the next element on a match.
 fn one(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     match &pattern[at..] {
         [] => None,
@@ -74,8 +78,8 @@ fn one(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a class, behind its `[`, has a byte, and how long the class is. One that is not closed
-/// ends with the pattern, as for Redis.
+/// Returns whether a character class matches `byte`, and the length of the class. `class` starts
+/// after the `[`. An unclosed class extends to the end of the pattern, as in Redis.
 fn class_has(class: &[u8], byte: u8) -> (bool, usize) {
     let (mut rest, negated) = match class {
         [b'^', rest @ ..] => (rest, true),

@@ -1,11 +1,12 @@
-//! Requests that people type: one line of words, in quotes where they hold spaces.
+//! Parses inline requests: one line of words, with quotes around words that contain spaces.
 
 use bytes::Bytes;
 
-/// The words of a line; `None` when a quote is not closed, or is followed by more than a space.
+/// Splits a line into words. Returns `None` if a quote is unclosed, or if a closing quote is
+/// followed by anything but whitespace.
 ///
-/// Double quotes know `\n`, `\r`, `\t`, `\b`, `\a`, `\xFF` and a backslash before any other
-/// character; single quotes know `\'` alone.
+/// Double quotes support `\n`, `\r`, `\t`, `\b`, `\a`, `\xFF` and a backslash before any other
+/// character. Single quotes support only `\'`.
 pub(super) fn split(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     let mut rest = line;
@@ -31,13 +32,13 @@ pub(super) fn split(line: &[u8]) -> Option<Vec<Bytes>> {
     }
 }
 
-/// What follows a closing quote.
+/// Checks that a closing quote is followed by whitespace or the end of the line.
 fn end_of_word(rest: &[u8]) -> Option<&[u8]> {
     let ends = rest.first().is_none_or(u8::is_ascii_whitespace);
     ends.then_some(rest)
 }
 
-/// Reads up to the closing quote; returns what is behind it.
+/// Appends a double-quoted string to `word`, and returns the input after the closing quote.
 fn double_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let (byte, after) = match rest {
@@ -66,7 +67,7 @@ fn double_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
     }
 }
 
-/// Reads up to the closing quote; returns what is behind it.
+/// Appends a single-quoted string to `word`, and returns the input after the closing quote.
 fn single_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let (byte, after) = match rest {
@@ -80,7 +81,7 @@ fn single_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
     }
 }
 
-/// The value of a hexadecimal digit.
+/// Returns the value of a hexadecimal digit.
 fn nibble(digit: u8) -> u8 {
     match digit {
         b'0'..=b'9' => digit - b'0',

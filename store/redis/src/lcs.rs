@@ -2,23 +2,24 @@
 
 use super::reply::Reply;
 
-/// Most steps of the comparison, the product of both lengths: it holds up a thread.
+/// Maximum size of the comparison table, the product of the two lengths. The limit exists because
+/// the comparison blocks a thread.
 const CELLS_MAX: usize = 4 << 20;
 
-/// What is to be answered.
+/// The options of `LCS`, which select the content of the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
-    /// The length alone.
+    /// Whether to return only the length.
     pub(super) length: bool,
-    /// Where the parts lie in both values, from the last to the first.
+    /// Whether to return the positions of the matches in both values, from last to first.
     pub(super) matches: bool,
-    /// With `matches`: how long each part is.
+    /// With `matches`, whether to include the length of each match.
     pub(super) match_lengths: bool,
-    /// With `matches`: shorter parts are left out.
+    /// With `matches`, the minimum length of a reported match.
     pub(super) match_length_min: usize,
 }
 
-/// A part that both values have, by its last bytes in either and its length.
+/// A run of bytes common to both values, given by its last offset in each and its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
     last: [usize; 2],
@@ -61,7 +62,8 @@ pub(super) fn answer(left: &[u8], right: &[u8], wanted: Wanted) -> Reply {
     ])
 }
 
-/// For each beginning of `left` and each of `right` how long their subsequence is, row by row.
+/// Returns the table of subsequence lengths for every pair of prefixes of `left` and `right`, in
+/// row-major order.
 fn lengths(left: &[u8], right: &[u8]) -> Vec<u32> {
     let width = right.len() + 1;
     let mut lengths = vec![0_u32; (left.len() + 1) * width];
@@ -77,7 +79,7 @@ fn lengths(left: &[u8], right: &[u8]) -> Vec<u32> {
     lengths
 }
 
-/// The subsequence, and the parts it consists of, found from the ends.
+/// Backtracks from the ends of both values to recover the subsequence and its matches.
 fn trace(left: &[u8], right: &[u8], lengths: &[u32]) -> (Vec<u8>, Vec<Match>) {
     let width = right.len() + 1;
     let (mut row, mut column) = (left.len(), right.len());

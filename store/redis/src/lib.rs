@@ -1,45 +1,44 @@
-//! The server for Redis's clients, `redis-cli` and people at a telnet.
+//! The Redis protocol server, for Redis client libraries, `redis-cli` and telnet.
 //!
-//! Any store serves any key: a command becomes a call of `tinykv-client`, which finds the leaders,
-//! follows splits and moves, and tells the truth about what became of it. Keys and values are the
-//! raw ones without keyspace, so what `redis-cli` sets, `tinykv-ctl get` and TiKV's raw clients
-//! read.
+//! Any store serves any key. A command becomes a call to `tinykv-client`, which finds the leaders,
+//! follows splits and moves, and reports the outcome accurately. Commands operate on raw keys
+//! without a keyspace, so `tinykv-ctl get` and TiKV's raw clients can read the values that
+//! `redis-cli` sets.
 //!
-//! # From the bytes inwards
+//! # Modules, from the wire inward
 //!
-//! * `splitter`, `inline`, `number`: bytes in, commands out; bounded, without I/O.
-//! * `command`, `glob`: the words of a command become an answer or a call. Without I/O.
-//! * `access`: logins, and the grants that a call needs.
-//! * `pipeline`: which commands of a connection run at the same time, and the order of the
-//!   answers. Without I/O.
-//! * `scripts`: what the scripts do that clients send.
-//! * `perform`, `look`, `scan`, `cursors`, `lcs`: calls carried out through the client.
-//! * `transact`, `parts`: what is done as one, or region by region, handed to the leaders.
-//! * `reply`, `refusal`: answers and errors, in RESP2 and, after `HELLO 3`, RESP3.
-//! * `limits`, `turn`, `connection`, `figures` and [`RespServer`]: sockets.
+//! * `splitter`, `inline`, `number`: parse bytes into commands, with size limits and no I/O.
+//! * `command`, `glob`: turn a command's words into a reply or a call. No I/O.
+//! * `access`: handles logins and checks the grants that a call needs.
+//! * `pipeline`: decides which commands of a connection run concurrently, and orders the replies.
+//!   No I/O.
+//! * `scripts`: recognizes the scripts that clients send.
+//! * `perform`, `look`, `scan`, `cursors`, `lcs`: execute calls through the client.
+//! * `transact`, `parts`: submit transactions to the leaders, atomically or region by region.
+//! * `reply`, `refusal`: replies and errors, in RESP2 or, after `HELLO 3`, RESP3.
+//! * `limits`, `turn`, `connection`, `figures` and [`RespServer`]: manage the sockets.
 //!
-//! # What holds
+//! # Guarantees
 //!
-//! * An answer means what it means everywhere: a positive one that the write is durable on a
-//!   majority; `-UNDETERMINED` that nobody knows; `-PARTIAL` that some keys were written; any other
-//!   error that nothing was changed. The connection stays usable after each of them. Nothing is sent
-//!   again for a client.
-//! * Single commands are linearizable. `MSET`, `MGET`, `DEL` and `EXISTS` over several regions are
-//!   not one step, as they are in Redis, but one for each region; the error says how far it got.
-//!   What `EXEC` carries out is one step, as are `MSETNX`, `RENAME` and `COPY`: one log entry, or under
-//!   locks if the keys lie in several regions.
-//!   Each answer of `SCAN` is a snapshot, and every key that stays is seen exactly once.
-//! * Answers leave in the order of the commands, and each is as if the commands of the connection
-//!   were carried out one by one. Those of a pipeline on different keys are carried out at the same
-//!   time, so another connection may see the later one first.
-//! * Nothing that was only announced takes memory; see `limits` for what happens when there is
-//!   too much of anything.
+//! * Replies mean the same as in the other interfaces. Success means that the write is durable on a
+//!   majority, `-UNDETERMINED` that its outcome is unknown, and `-PARTIAL` that only some keys were
+//!   written. Any other error means that nothing was changed. The connection stays usable after
+//!   each of them. The server never resends a command on a client's behalf.
+//! * Single commands are linearizable. Unlike in Redis, `MSET`, `MGET`, `DEL` and `EXISTS` are
+//!   atomic only within each region, and their error reports how much was applied. `EXEC`,
+//!   `MSETNX`, `RENAME` and `COPY` are atomic: they use one log entry, or locks if the keys span
+//!   several regions. Each `SCAN` reply is a snapshot, and every key that exists throughout the
+//!   scan is returned exactly once.
+//! * Replies are sent in command order, and each is the same as if the connection's commands had
+//!   run sequentially. Pipelined commands on different keys run concurrently, so another connection
+//!   may observe the later one first.
+//! * Memory is allocated only for bytes received, never for an announced length. See `limits` for
+//!   the behavior at each limit.
 //!
-//! # Not here
+//! # Not supported
 //!
-//! Data types other than strings, scripts but those of locks,
-//! publish and subscribe, several databases, and Redis's cluster protocol, which is not
-//! needed.
+//! Data types other than strings, scripts other than lock scripts, publish and subscribe, multiple
+//! databases, and the Redis Cluster protocol, which is not needed.
 
 mod splitter;
 
@@ -107,33 +106,34 @@ use reply::Reply;
 use scripts::Scripts;
 use turn::Turn;
 
-/// How often a silent client is asked whether it still lives, by its operating system.
+/// The TCP keepalive time for idle client connections.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// What a server needs of the process that it runs in.
+/// The dependencies and settings that a server receives from its process.
 #[derive(Debug)]
 pub struct ServerParts {
-    /// Finds the regions of the whole cluster.
+    /// The client that routes calls to any region of the cluster.
     pub client: RawClient,
     /// Id of the store.
     pub store: u64,
-    /// Id of its cluster.
+    /// Id of the store's cluster.
     pub cluster: u64,
-    /// Bytes that all connections hold before those with more than a little are no longer read from.
+    /// Limit on the total bytes held by all connections. Above it, reading pauses for all but the
+    /// connections that hold very little.
     pub bytes_max: usize,
-    /// Clock and randomness.
+    /// The source of time and randomness.
     pub env: Arc<dyn Env>,
-    /// Placement's time beside the wall clock.
+    /// The source of placement time and wall-clock time, for converting Unix times.
     pub clock: Clock,
-    /// The memory of the process.
+    /// The source of the process's memory usage.
     pub memory: Memory,
     /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
     pub allows_flush: bool,
-    /// How `EXEC` carries out a transaction.
+    /// The execution mode of `EXEC`.
     pub multi: Multi,
 }
 
-/// A bound port that does not serve yet.
+/// A bound port that is not serving yet.
 #[derive(Debug)]
 pub struct Listener {
     acceptor: Acceptor,
@@ -142,7 +142,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds the port, so that everything that is wrong with the address shows at the start.
+    /// Binds the port, so that any problem with the address is reported at startup.
     ///
     /// # Errors
     /// [`Failure::Configuration`] when the address is in use or cannot be listened on.
@@ -162,23 +162,23 @@ impl Listener {
         })
     }
 
-    /// The same behind a guard.
+    /// Returns the listener with `guard` protecting its connections.
     #[must_use]
     pub fn guarded(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
     }
 
-    /// The address that is really bound; differs from the asked one when its port was 0.
+    /// Returns the bound address, which differs from the requested one if its port was 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// The server: what all connections share.
+/// The Redis protocol server, which holds the state shared by all connections.
 #[derive(Debug)]
 pub struct RespServer {
     stores: Stores,
-    /// What clients have sent of scripts.
+    /// The cache of scripts that clients have sent.
     scripts: Arc<Scripts>,
     clock: Clock,
     env: Arc<dyn Env>,
@@ -187,24 +187,24 @@ pub struct RespServer {
     cluster: u64,
     port: u16,
     started: Instant,
-    /// Calls under way.
+    /// Limits the number of calls in flight.
     calls: Semaphore,
-    /// Connections that are open.
+    /// Limits the number of open connections.
     connections: Arc<Semaphore>,
-    /// Connections so far.
+    /// Number of connections so far, used to allocate their ids.
     connected: AtomicU64,
-    /// What all connections hold.
+    /// Total bytes held by all connections.
     bytes: AtomicUsize,
     /// See [`ServerParts::bytes_max`].
     bytes_max: usize,
-    /// Which connection goes on beyond that.
+    /// The connection that may currently exceed `bytes_max`.
     turn: Mutex<Turn>,
     figures: Figures,
     accept_failures: Counter,
 }
 
 impl RespServer {
-    /// A server of the connections that the listener will take.
+    /// Creates a server for the connections that `listener` will accept.
     pub fn new(listener: &Listener, parts: ServerParts) -> RespServer {
         let connections_max = CONNECTIONS_MAX.min(descriptors::shares().resp);
         let stores = Stores {
@@ -236,18 +236,18 @@ impl RespServer {
         }
     }
 
-    /// Registers what it counts.
+    /// Registers the server's metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.figures.register(registry);
         registry.register(
             "tinykv_resp_accept_failures",
-            "Attempts to take a connection by RESP that failed, for want of descriptors mostly",
+            "Failed attempts to accept a RESP connection, usually for lack of file descriptors",
             self.accept_failures.clone(),
         );
     }
 
-    /// Takes connections until `stop` is requested; each lives in a task of its own, answers what
-    /// it has begun, and ends.
+    /// Accepts connections until `stop` is requested. Each connection runs in its own task and, on
+    /// `stop`, replies to its pending commands before it closes.
     pub async fn serve(self: Arc<RespServer>, listener: Listener, tasks: Tasks, stop: Stop) {
         let Listener {
             mut acceptor,
@@ -280,13 +280,13 @@ impl RespServer {
         let permit = Arc::clone(&self.connections).try_acquire_owned().ok();
         if permit.is_none() {
             self.figures.on_refused();
-            // It is closed whether it hears this or not.
+            // Best effort: the connection is closed whether or not the error is delivered.
             let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
         }
         permit
     }
 
-    /// Carries out a call, once there is room for it.
+    /// Executes a call, waiting first if too many calls are in flight.
     async fn perform(&self, call: Call) -> Reply {
         let permit = self.calls.acquire().await;
         let reply = perform::perform(&self.stores, call).await;
@@ -298,12 +298,12 @@ impl RespServer {
         1 + self.connected.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether all connections together hold little enough.
+    /// Returns whether the total memory of all connections is below the limit.
     fn has_room(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) < self.bytes_max
     }
 
-    /// A connection that held `before` bytes holds `now`.
+    /// Adjusts the total for a connection whose memory usage changed from `before` to `now` bytes.
     fn recount(&self, before: usize, now: usize) {
         if now >= before {
             self.bytes.fetch_add(now - before, Ordering::Relaxed);
@@ -312,7 +312,7 @@ impl RespServer {
         }
     }
 
-    /// The answer to `TIME`: seconds since 1970, and microseconds.
+    /// Returns the reply to `TIME`: seconds since the Unix epoch, and microseconds.
     fn time(&self) -> Reply {
         let now = self.env.wall_clock();
         Reply::Array(vec![

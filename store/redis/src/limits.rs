@@ -1,56 +1,56 @@
-//! How much a server takes, and what happens beyond.
+//! The server's resource limits, and its behavior at each limit.
 
 use std::time::Duration;
 
-/// Most open connections, if the process may have so many descriptors
-/// ([`Shares::resp`](tinykv_node::descriptors::Shares::resp)); a further one is told so in Redis's
-/// words and closed.
+/// Maximum number of open connections, if the process has enough file descriptors
+/// ([`Shares::resp`](tinykv_node::descriptors::Shares::resp)). Further connections receive Redis's
+/// error message and are closed.
 pub(super) const CONNECTIONS_MAX: usize = 10_000;
 
-/// Most commands of a connection that are under way or wait; then it is not read from.
+/// Maximum number of running or waiting commands per connection. At the limit, reading pauses.
 pub(super) const COMMANDS_PER_CONNECTION_MAX: usize = 1_024;
 
-/// Most calls of a connection that are under way at once; further ones wait their turn.
+/// Maximum number of concurrent calls per connection. Further calls wait.
 pub(super) const CALLS_PER_CONNECTION_MAX: usize = 64;
 
-/// Most calls of all connections that are under way at once.
+/// Maximum number of concurrent calls across all connections.
 pub(super) const CALLS_MAX: usize = 4_096;
 
-/// Bytes of commands and answers that a connection holds before it is no longer read from, and no
-/// further call begins; the answers to reads under way are taken to be as long as those before. One
-/// command, or one answer, may go beyond.
+/// Maximum bytes of commands and replies per connection. At the limit, reading pauses and no
+/// further call starts. The replies to in-flight reads are estimated from earlier ones. A single
+/// command or reply may exceed the limit.
 pub(super) const CONNECTION_BYTES_MAX: usize = 1 << 20;
 
-/// Time for which the answers of a connection cannot be written before its commands are read ahead. Many
-/// clients write a whole pipeline before they read an answer.
+/// Time for which a connection's writes must be blocked before its commands are read ahead. Many
+/// clients write a whole pipeline before they read a reply.
 pub(super) const READ_AHEAD_AFTER: Duration = Duration::from_millis(50);
 
-/// Most bytes that a connection reads ahead. A client that sends more, and reads nothing for
-/// [`ROOM_WAIT_MAX`], gets an error after its answers so far.
+/// Maximum number of bytes that a connection reads ahead. A client that sends more and reads
+/// nothing for [`ROOM_WAIT_MAX`] receives an error after its pending replies.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
 
-/// What a connection may hold even if all connections together hold too much, so that small
-/// commands always find a way.
+/// Number of bytes that a connection may hold even when the server-wide limit is exceeded, so that
+/// small commands always make progress.
 pub(super) const CONNECTION_BYTES_MIN: usize = 16 << 10;
 
-/// How long a connection in the middle of a command waits for others to hold less; then it is
-/// told so and closed.
+/// Maximum time that a connection with a partial command waits for other connections to free
+/// memory. It then receives an error and is closed.
 pub(super) const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How often it looks.
+/// Polling interval of a connection that is waiting for memory.
 pub(super) const ROOM_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Most bytes of values in one answer; see [`tinykv_command::limits::ANSWER_BYTES_MAX`].
+/// Maximum total size of the values in one reply; see [`tinykv_command::limits::ANSWER_BYTES_MAX`].
 pub(super) const ANSWER_BYTES_MAX: usize = tinykv_command::limits::ANSWER_BYTES_MAX;
 
-/// How long a connection that is being closed may go on sending, and how many bytes, so that it
-/// reads its last answers before it is cut off.
+/// Maximum time to drain the input of a closing connection, so that the client can read its last
+/// replies before it is disconnected.
 pub(super) const LAST_BYTES_TIME_MAX: Duration = Duration::from_millis(500);
-/// See [`LAST_BYTES_TIME_MAX`].
+/// Maximum number of bytes to drain; see [`LAST_BYTES_TIME_MAX`].
 pub(super) const LAST_BYTES_MAX: usize = 1 << 20;
 
-/// How long `INFO` waits for the keys to be counted; after that it tells nothing of them.
+/// Timeout for counting the keys in `INFO`. On a timeout, the keyspace section is omitted.
 pub(super) const COUNT_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// How old that count may be.
+/// Maximum age of the cached key count.
 pub(super) const COUNT_AGE_MAX: Duration = Duration::from_secs(10);

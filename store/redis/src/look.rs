@@ -1,4 +1,4 @@
-//! Calls that look for keys, or at more of a value than what it is.
+//! Executes the calls that search or count keys, or that derive a result from a value.
 
 use bytes::Bytes;
 use tinykv_client::{Direction, RawClient, Scan};
@@ -10,7 +10,7 @@ use super::perform::{Outcome, Stores, get, refused};
 use super::reply::Reply;
 use super::{glob, lcs, number, scan};
 
-/// What a key and its value take beside their bytes.
+/// The overhead in bytes assumed for each key-value pair.
 const PAIR_COST_BYTES: usize = 32;
 
 pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
@@ -57,17 +57,17 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
     }
 }
 
-/// How many keys there were when `INFO` had them counted last.
+/// The cached key count for `INFO`.
 #[derive(Debug, Default)]
 pub(super) struct Counted {
-    /// When that began.
+    /// The time at which the last count started.
     at: Option<Instant>,
-    /// None if it took too long.
+    /// The number of keys, or `None` if counting failed or timed out.
     keys: Option<u64>,
 }
 
-/// Adds how many keys there are to a text, if they can be counted soon. Some clients ask with every
-/// connection, so they are not counted anew each time.
+/// Appends the keyspace section to `text` if the keys can be counted quickly. The count is cached,
+/// because some clients send `INFO` on every new connection.
 async fn keyspace(stores: &Stores, text: String) -> Reply {
     let known = {
         let mut counted = stores.counted.lock();
@@ -116,7 +116,7 @@ async fn keys(client: &RawClient, pattern: &Bytes) -> Outcome {
     Ok(Reply::Array(keys))
 }
 
-/// The first key behind a random point between the first and the last.
+/// Returns the first key at or after a random point between the lowest and highest keys.
 async fn random_key(client: &RawClient, random: u64) -> Outcome {
     let first = async |lower: Bytes, direction| {
         let mut found = client.scan(Scan {
@@ -137,7 +137,8 @@ async fn random_key(client: &RawClient, random: u64) -> Outcome {
     Ok(Reply::Bulk(chosen.unwrap_or(highest)))
 }
 
-/// A point between two keys: what both begin with, and as many bytes as decide.
+/// Returns a random point between two keys: their common prefix followed by eight interpolated
+/// bytes.
 fn between(lowest: &[u8], highest: &[u8], random: u64) -> Bytes {
     let common = lowest.iter().zip(highest).take_while(|(a, b)| a == b);
     let common = common.count();
@@ -153,9 +154,9 @@ fn between(lowest: &[u8], highest: &[u8], random: u64) -> Bytes {
     Bytes::from([&lowest[..common], &point.to_be_bytes()].concat())
 }
 
-/// What Redis would tell of a value that it holds.
+/// Returns the property `about` of a value as Redis would report it.
 fn describe(key_length: usize, value: &Bytes, about: About) -> Outcome {
-    /// Longest text that Redis keeps in one piece with its header.
+    /// Maximum length of a string that Redis stores in the same allocation as its header.
     const EMBEDDED_BYTES_MAX: usize = 44;
     Ok(match about {
         About::Encoding if number::parse(value).is_some() => Reply::text("int"),

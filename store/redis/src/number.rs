@@ -1,6 +1,7 @@
-//! Integers as Redis reads them.
+//! Parses integers by Redis's rules.
 
-/// A decimal integer without spaces, plus sign or leading zeros; anything else is none.
+/// Parses a decimal integer without spaces, a plus sign or leading zeros. Returns `None` for
+/// anything else.
 pub(super) fn parse(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let canonical = match digits {

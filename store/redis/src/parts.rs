@@ -1,4 +1,4 @@
-//! What `EXEC` carries out region by region, if the store was started with `--resp-multi by-region`.
+//! Executes `EXEC` region by region, for stores started with `--resp-multi by-region`.
 
 use tinykv_client::{Error, RawClient, TransactError};
 use tinykv_command::transaction::{Change, Step, Transacted, Transaction};
@@ -6,11 +6,12 @@ use tinykv_command::transaction::{Change, Step, Transacted, Transaction};
 use super::reply::Reply;
 use super::transact::{Scope, hand_over, told, too_long};
 
-/// Takes steps in as few parts as regions allow, each of them as one, one after the other.
+/// Executes the steps in as few parts as the region boundaries allow. The parts run sequentially,
+/// and each is atomic.
 pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Transacted, Reply> {
     let mut outcomes = vec![None; steps.len()];
     let mut taken = 0;
-    // The next part is last.
+    // A stack: the last part runs next.
     let mut parts = vec![in_order(&steps)];
     while let Some(mut part) = parts.pop() {
         let steps = part.iter().map(|at| steps[*at].clone()).collect();
@@ -38,8 +39,9 @@ pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Tr
     Ok(Transacted::Done(outcomes.into_iter().flatten().collect()))
 }
 
-/// The places of the steps in the order in which they are taken: by key, so that those of a region follow
-/// each other. Steps on different keys do not depend on each other, unless one copies.
+/// Returns the indexes of the steps in execution order. Steps are sorted by key, so that those of
+/// one region are adjacent. If any step is a copy, the original order is kept, because only copies
+/// make steps on different keys depend on each other.
 fn in_order(steps: &[Step]) -> Vec<usize> {
     let mut places: Vec<usize> = (0..steps.len()).collect();
     let copies = |step: &Step| matches!(step.change, Change::Copy { .. });
@@ -49,7 +51,7 @@ fn in_order(steps: &[Step]) -> Vec<usize> {
     places
 }
 
-/// A refusal after so many steps were taken.
+/// Turns an error into a `PARTIAL` error if any steps were already executed.
 fn refused(taken: usize, refusal: Reply) -> Reply {
     match refusal {
         Reply::Error(text) if taken > 0 => Reply::Error(format!(

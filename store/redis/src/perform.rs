@@ -1,5 +1,5 @@
-//! Calls as the stores carry them out: each becomes a call or few of the client, which finds the
-//! leaders, wherever they are.
+//! Executes calls against the stores. Each becomes one or a few calls to the client, which routes
+//! them to the region leaders.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,33 +19,33 @@ use super::reply::Reply;
 use super::{look, refusal, transact};
 use crate::Multi;
 
-/// Keys read at a time for one answer, so that an answer that is too long is noticed early.
+/// Number of keys read per batch for one reply, so that an oversized reply is detected early.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Keys whose existence is asked for at once.
+/// Maximum number of concurrent existence checks for one command.
 const QUESTIONS_AT_ONCE: usize = 16;
 
-/// Why a call has no ordinary answer: the error to answer instead.
+/// The result of a call: its normal reply, or the error reply to send instead.
 pub(super) type Outcome = Result<Reply, Reply>;
 
-/// What carries out the calls of all connections.
+/// The shared state used to execute the calls of all connections.
 #[derive(Debug)]
 pub(super) struct Stores {
-    /// The client of the whole cluster.
+    /// The client for the whole cluster.
     pub(super) client: RawClient,
-    /// Draws random keys.
+    /// The source of randomness for `RANDOMKEY`.
     pub(super) env: Arc<dyn Env>,
-    /// Where scans go on.
+    /// The cursors of unfinished scans.
     pub(super) cursors: Mutex<Cursors>,
-    /// How many keys there were.
+    /// The cached key count for `INFO`.
     pub(super) counted: Mutex<Counted>,
-    /// Whether all keys may be removed at once.
+    /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
     pub(super) allows_flush: bool,
-    /// How `EXEC` carries out a transaction.
+    /// The execution mode of `EXEC`.
     pub(super) multi: Multi,
 }
 
-/// Carries out a call.
+/// Executes a call and returns its reply.
 pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
     let client = &stores.client;
     let outcome = match call {
@@ -128,7 +128,8 @@ async fn kind(client: &RawClient, key: Bytes) -> Outcome {
     ))
 }
 
-/// Asks for expiries, which say whether a key exists and carry no value.
+/// Counts the keys that exist. Reads their expiries, which show existence without transferring the
+/// values.
 async fn exists(client: &RawClient, keys: Vec<Bytes>) -> Outcome {
     let questions: Vec<_> = keys.into_iter().map(|key| client.expiry(key)).collect();
     let mut answers = stream::iter(questions).buffer_unordered(QUESTIONS_AT_ONCE);
@@ -178,7 +179,7 @@ async fn time_left(client: &RawClient, key: Bytes, unit: Unit) -> Outcome {
     };
     Ok(Reply::count(match unit {
         Unit::Milliseconds => left,
-        // To the nearest, as in Redis.
+        // Round to the nearest second, as Redis does.
         Unit::Seconds => left.saturating_add(500) / 1_000,
     }))
 }

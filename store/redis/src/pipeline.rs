@@ -1,10 +1,10 @@
-//! The commands of one connection: when each may begin, and the order of the answers.
+//! Schedules the commands of one connection and orders their replies.
 //!
-//! A client need not wait for an answer before it sends the next command. Commands that touch
-//! different keys, or only read the same ones, run at the same time; of two that touch the same key,
-//! one of them writing it, the later waits for the earlier. Commands over the whole key space wait
-//! for all before them and hold up all behind them. So every answer is what it would be one by one,
-//! and answers leave in the order of the commands.
+//! A client need not wait for a reply before it sends the next command. Commands run concurrently
+//! if they access different keys or only read the same ones. If two commands access the same key
+//! and one of them writes it, the later waits for the earlier. A command over the whole key space
+//! waits for all earlier commands and blocks all later ones. Every reply is therefore the same as
+//! in sequential execution, and replies are sent in command order.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,54 +13,53 @@ use bytes::Bytes;
 use super::command::{Access, Call};
 use super::reply::{Protocol, Reply};
 
-/// Which command of the connection; they count up from 0.
+/// The sequence number of a command within its connection, starting at 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Number(u64);
 
-/// What the first answer to a read is taken to have, in bytes.
+/// The initial estimate of the size of a read's reply, in bytes.
 const FIRST_READ_BYTES: usize = 256 << 10;
 
-/// An answer that may leave.
+/// A reply that is ready to be sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Answer {
-    /// What is answered.
     pub(super) reply: Reply,
-    /// The version of the protocol from this answer on, if it changes.
+    /// The protocol version to use from this reply onward, if it changes.
     pub(super) speak: Option<Protocol>,
 }
 
-/// The commands under way.
+/// The commands of a connection whose replies have not been sent yet.
 #[derive(Debug)]
 pub(super) struct Pipeline {
-    /// In order; the front one is `first`.
+    /// The commands in order. The front entry has the number `first`.
     entries: VecDeque<Entry>,
-    /// How many have left.
+    /// Number of commands already removed from the pipeline.
     first: u64,
-    /// Commands that wait for no other, in any order.
+    /// The commands with no remaining key conflicts, in no particular order.
     ready: VecDeque<Number>,
-    /// Commands over the whole key space that have not ended, in order.
+    /// The unfinished commands over the whole key space, in order.
     everything: VecDeque<Number>,
-    /// Who touches which key and has not ended.
+    /// The unfinished commands that access each key.
     keys: HashMap<Bytes, Users>,
-    /// Calls that were begun and have not ended.
+    /// Number of calls in flight.
     running: usize,
-    /// The reads among them.
+    /// Number of reads in flight.
     reads: usize,
-    /// What the answer to a read is taken to have, by those so far: as much as the longest, and less
-    /// with each that is shorter.
+    /// The estimated size of a read's reply. It rises immediately to the size of a larger reply,
+    /// and decays with each smaller one.
     read_bytes: usize,
-    /// Bytes of commands that have not ended, and of answers that have not left.
+    /// Total size of the unfinished commands and unsent replies.
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Entry {
     state: State,
-    /// What is counted for it in `bytes`.
+    /// This entry's share of `bytes`.
     size: usize,
-    /// Commands it waits for.
+    /// Number of commands that this one is waiting for.
     blockers: usize,
-    /// Commands that wait for it.
+    /// The commands waiting for this one.
     blocked: Vec<Number>,
 }
 
@@ -71,12 +70,12 @@ enum State {
     Done(Answer),
 }
 
-/// The last users of a key.
+/// The most recent commands that access a key.
 #[derive(Debug, Default)]
 struct Users {
-    /// The last one that writes it, unless that has ended.
+    /// The last writer, unless it has finished.
     writer: Option<Number>,
-    /// Those behind it that read it.
+    /// The readers that follow the last writer.
     readers: Vec<Number>,
 }
 
@@ -97,33 +96,33 @@ impl Default for Pipeline {
 }
 
 impl Pipeline {
-    /// Commands that have not been answered.
+    /// Returns the number of commands whose replies have not been sent.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Calls that were begun and have not ended.
+    /// Returns the number of calls in flight.
     pub(super) fn running(&self) -> usize {
         self.running
     }
 
-    /// What it holds in memory.
+    /// Returns the memory used by commands and replies.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// What the answers to the reads under way may take.
+    /// Returns the estimated total size of the replies to in-flight reads.
     pub(super) fn expected_bytes(&self) -> usize {
         self.reads * self.read_bytes
     }
 
-    /// A command whose answer is known.
+    /// Adds a command whose reply is already known.
     pub(super) fn push_answer(&mut self, reply: Reply, speak: Option<Protocol>) {
         let size = reply.size();
         self.push(State::Done(Answer { reply, speak }), size);
     }
 
-    /// A command that calls for a call. `size` is what its words take in memory.
+    /// Adds a command that requires a call. `size` is the memory used by its words.
     pub(super) fn push_call(&mut self, call: Call, size: usize) {
         let access = call.access();
         let number = self.push(State::Waiting(call), size);
@@ -141,12 +140,12 @@ impl Pipeline {
         }
     }
 
-    /// A call that may begin now, if there is one.
+    /// Starts a call that is ready, if there is one.
     pub(super) fn begin(&mut self) -> Option<(Number, Call)> {
         self.begin_if(|pipeline, number| pipeline.may_begin(number))
     }
 
-    /// The call whose answer has to leave next, if it has not begun.
+    /// Starts the call whose reply is due next, unless it has already started.
     pub(super) fn begin_first(&mut self) -> Option<(Number, Call)> {
         self.begin_if(|pipeline, number| number.0 == pipeline.first)
     }
@@ -167,7 +166,7 @@ impl Pipeline {
         Some((number, call))
     }
 
-    /// A call has ended.
+    /// Records the reply of a finished call and unblocks the commands waiting for it.
     pub(super) fn end(&mut self, number: Number, reply: Reply) {
         let size = reply.size();
         let entry = self.entry(number);
@@ -197,7 +196,7 @@ impl Pipeline {
         }
     }
 
-    /// The next answer, if it is known.
+    /// Removes and returns the next reply, if it is ready.
     pub(super) fn next_answer(&mut self) -> Option<Answer> {
         let front = self.entries.front()?;
         if !matches!(front.state, State::Done(_)) {
@@ -230,8 +229,8 @@ impl Pipeline {
         entry.expect("only what has not left is named")
     }
 
-    /// Whether a ready command is not held up by one over the whole key space, or, if it is one
-    /// itself, by any.
+    /// Returns whether a ready command may start. It must not follow an unfinished command over the
+    /// whole key space. If it is such a command itself, all earlier commands must have finished.
     fn may_begin(&self, number: Number) -> bool {
         match self.everything.front() {
             None => true,
@@ -244,8 +243,8 @@ impl Pipeline {
         }
     }
 
-    /// Notes who touches keys; returns for how many commands it has to wait. One that names a key
-    /// twice does not wait for itself.
+    /// Registers a command as a user of `keys`, and returns the number of commands it must wait
+    /// for. A command that names a key twice does not wait for itself.
     fn use_keys(&mut self, number: Number, keys: &[Bytes], writes: bool) -> usize {
         let mut blockers = Vec::new();
         for key in keys {
@@ -253,7 +252,8 @@ impl Pipeline {
             let writer = users.writer.filter(|writer| *writer != number);
             if writes {
                 let readers = std::mem::take(&mut users.readers);
-                // Readers waited for the writer before them.
+                // Waiting for the readers suffices, because they already wait for the previous
+                // writer.
                 match readers.is_empty() {
                     true => blockers.extend(writer),
                     false => blockers.extend(readers),
@@ -274,7 +274,7 @@ impl Pipeline {
         blockers.len()
     }
 
-    /// Forgets that an ended command touches keys.
+    /// Unregisters a finished command from its keys.
     fn leave_keys(&mut self, number: Number, keys: &[Bytes]) {
         for key in keys {
             let Some(users) = self.keys.get_mut(key) else {

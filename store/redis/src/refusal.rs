@@ -1,18 +1,19 @@
-//! What a client of Redis is told when a call fails.
+//! Converts failed calls into error replies for Redis clients.
 //!
-//! `UNDETERMINED`: the write may have been applied, may yet be, or never; at most once. Every other
-//! error but `PARTIAL` means that nothing was changed. `TRYAGAIN`: the stores could not serve it in time, and
-//! may later, and many clients repeat the command then. `PARTIAL`: of several keys some were written and
-//! some were not; no client repeats that by itself. Where Redis has a text, it is used.
+//! `UNDETERMINED` means that the write may have been applied, may be applied later, or may never
+//! be; it is applied at most once. `PARTIAL` means that only some of several keys were written, and
+//! no client retries it automatically. Every other error means that nothing was changed. Among
+//! those, `TRYAGAIN` means that the stores could not serve the call in time but may later, and many
+//! clients retry it. Redis's own message is used wherever it has one.
 
 use tinykv_client::{BatchError, Conflict, Error, Reason};
 
 use super::reply::Reply;
 
-/// Longest story of the attempts that is told, in bytes.
+/// Maximum length in bytes of the attempt log in an error reply.
 const STORY_BYTES_MAX: usize = 1_024;
 
-/// A call for one key that failed, or for many that only reads.
+/// Converts the error of a single-key call or of a multi-key read.
 pub(super) fn of(error: &Error) -> Reply {
     match error {
         Error::Undetermined { .. } => undetermined(&error.to_string()),
@@ -35,7 +36,7 @@ pub(super) fn of(error: &Error) -> Reply {
     }
 }
 
-/// A write of several keys that failed, perhaps after some of it was done.
+/// Converts the error of a multi-key write, which may have been partly applied.
 pub(super) fn of_batch(error: &BatchError) -> Reply {
     match error.is_undetermined() {
         true => undetermined(&error.to_string()),
@@ -62,7 +63,7 @@ fn try_again(story: &str) -> Reply {
     Reply::Error(format!("TRYAGAIN {}", told(story)))
 }
 
-/// A story in one line that is not too long.
+/// Joins an error message into one line and truncates it.
 fn told(story: &str) -> String {
     let mut line = String::new();
     for part in story.lines().map(str::trim) {

@@ -1,46 +1,45 @@
-//! Answers, and how they look in either version of the protocol.
+//! Replies and their encoding in RESP2 and RESP3.
 
 use bytes::{Bytes, BytesMut};
 use redis_protocol::resp2::types::BytesFrame as Resp2;
 use redis_protocol::resp3::types::{BytesFrame as Resp3, VerbatimStringFormat};
 use redis_protocol::{resp2, resp3};
 
-/// What a command is answered.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// A word: `OK`.
+    /// A simple string, such as `OK`.
     Simple(&'static str),
-    /// A kind in capitals, then a sentence: `ERR syntax error`.
+    /// An uppercase error code followed by a message, such as `ERR syntax error`.
     Error(String),
-    /// A number.
+    /// A signed integer.
     Integer(i64),
-    /// Bytes.
+    /// A binary-safe string.
     Bulk(Bytes),
-    /// Text of several lines for people.
+    /// Human-readable text that may span several lines.
     Text(String),
-    /// No value.
+    /// A missing value.
     Null,
-    /// No list of values.
+    /// A missing array.
     NullArray,
-    /// Several answers.
+    /// An array of replies.
     Array(Vec<Reply>),
-    /// Names and what they stand for; the older protocol sends them in one row. No name occurs
-    /// twice.
+    /// A map with unique names. RESP2 encodes it as a flat array.
     Map(Vec<(&'static str, Reply)>),
 }
 
-/// The version of the protocol that a connection speaks.
+/// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// What every connection begins with.
+    /// The initial version of every connection.
     #[default]
     Resp2,
-    /// After `HELLO 3`.
+    /// The version selected by `HELLO 3`.
     Resp3,
 }
 
 impl Protocol {
-    /// Its number in `HELLO`.
+    /// Returns the version number used in `HELLO`.
     pub(super) fn number(self) -> i64 {
         match self {
             Protocol::Resp2 => 2,
@@ -50,32 +49,32 @@ impl Protocol {
 }
 
 impl Reply {
-    /// An ordinary error.
+    /// Creates an error with the generic code `ERR`.
     pub(super) fn error(sentence: impl AsRef<str>) -> Reply {
         Reply::Error(format!("ERR {}", sentence.as_ref()))
     }
 
-    /// A word or name as bytes.
+    /// Creates a bulk string from text.
     pub(super) fn text(text: impl Into<String>) -> Reply {
         Reply::Bulk(Bytes::from(text.into()))
     }
 
-    /// Several names.
+    /// Creates an array of bulk strings.
     pub(super) fn names<'a>(names: impl IntoIterator<Item = &'a str>) -> Reply {
         Reply::Array(names.into_iter().map(Reply::text).collect())
     }
 
-    /// A count of things that are in memory.
+    /// Creates an integer from a count, saturating at `i64::MAX`.
     pub(super) fn count(count: u64) -> Reply {
         Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// Yes or no.
+    /// Creates the integer 1 for true or 0 for false.
     pub(super) fn flag(yes: bool) -> Reply {
         Reply::Integer(yes.into())
     }
 
-    /// About how many bytes it takes.
+    /// Returns the approximate size of the reply in bytes.
     pub(super) fn size(&self) -> usize {
         const FRAME: usize = 32;
         FRAME
@@ -88,7 +87,7 @@ impl Reply {
             }
     }
 
-    /// Appends the answer as it goes over the wire.
+    /// Appends the reply's wire encoding to `out`.
     pub(super) fn encode(self, protocol: Protocol, out: &mut BytesMut) {
         if (&self, protocol) == (&Reply::NullArray, Protocol::Resp2) {
             return out.extend_from_slice(b"*-1\r\n");
@@ -152,7 +151,7 @@ impl Reply {
     }
 }
 
-/// An error ends at the first line end, so it has none.
+/// Replaces line breaks with spaces, because an error ends at its first line break on the wire.
 fn one_line(text: String) -> String {
     match text.contains(['\r', '\n']) {
         true => text.replace(['\r', '\n'], " "),

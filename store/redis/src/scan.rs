@@ -1,8 +1,9 @@
-//! `SCAN`: pages of keys, and the cursors between them.
+//! `SCAN`: reads pages of keys and manages the cursors between them.
 //!
-//! A cursor stands for the key at which the next page begins. The store that gives one remembers it, and
-//! writes it into the cluster, where every store finds it for an hour, also after restarts. That needs
-//! the cluster version of transactions; before, a cursor belongs to its store.
+//! A cursor identifies the key at which the next page starts. The store that allocates a cursor
+//! caches it and writes it to the cluster, where any store can find it for an hour, even after
+//! restarts. Writing it requires the cluster version that supports transactions. With an older
+//! version, a cursor is valid only on its own store.
 
 use bytes::Bytes;
 use tinykv_client::Scan;
@@ -15,13 +16,13 @@ use super::perform::{Outcome, Stores, refused};
 use super::reply::Reply;
 use super::transact::{Scope, hand_over, told};
 
-/// Bytes of keys after which a page is cut.
+/// Total key size at which a page ends early.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// How long a cursor is kept in the cluster, in milliseconds.
+/// Time to live of a cursor in the cluster, in milliseconds.
 const CURSOR_AGE_MAX_MS: u64 = 60 * 60 * 1_000;
 
-/// Looks at some keys. A pattern that begins with plain letters is looked for there alone.
+/// Reads one page of keys. If the pattern has a literal prefix, only that key range is scanned.
 pub(super) async fn page(stores: &Stores, wanted: Page) -> Outcome {
     let Page {
         cursor,
@@ -64,7 +65,7 @@ fn answer(next: u64, keys: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)])
 }
 
-/// Where a cursor goes on.
+/// Returns the key at which a cursor resumes, from the local cache or from the cluster.
 async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
     let known = stores.cursors.lock().find(cursor);
     if let Some(key) = known {
@@ -79,12 +80,12 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
     let key = found.and_then(|outcome| outcome.previous);
     key.map(|value| value.payload).ok_or_else(|| {
         Reply::error(format!(
-            "unknown cursor {cursor}: it was not given, or more than an hour ago; begin again with 0"
+            "unknown cursor {cursor}: it was never issued or is over an hour old; restart with 0"
         ))
     })
 }
 
-/// A cursor for a key. If it cannot be written, this store alone knows it.
+/// Allocates a cursor for `key`. If writing it to the cluster fails, only this store knows it.
 async fn give(stores: &Stores, key: Bytes) -> u64 {
     let cursor = stores.cursors.lock().give(&key);
     let put = Change::Put {
@@ -98,7 +99,7 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
     cursor
 }
 
-/// A step on the record of a cursor.
+/// Creates a step on the key under which a cursor is stored.
 fn step(cursor: u64, change: Change) -> Step {
     let key = prefixed_key(KeyspaceMode::Raw, INTERNAL_KEYSPACE, &cursor.to_be_bytes());
     Step {

@@ -1,8 +1,8 @@
-//! The scripts that clients lock with, recognized by what they say.
+//! Recognizes the Lua scripts that clients use for locking.
 //!
-//! There is no interpreter. A script is taken apart into words; comments, spaces, quotes, upper case and
-//! the names of variables do not matter, and what is left is looked for among the scripts that are known.
-//! Each of these is one step on one key.
+//! There is no interpreter. A script is tokenized and normalized, ignoring comments, whitespace,
+//! quote style, the case of strings and variable names. The result is looked up among the known
+//! scripts, each of which maps to one step on one key.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,31 +10,35 @@ use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 
-/// Most digests remembered; of more, the first in order are forgotten, and clients send the text again.
+/// Maximum number of cached digests. Beyond it, the lowest digests are evicted, and clients resend
+/// the script text.
 const DIGESTS_MAX: usize = 1_024;
 
-/// Longest script that is looked at, in bytes.
+/// Maximum size of a recognizable script, in bytes.
 const SCRIPT_BYTES_MAX: usize = 4_096;
 
-/// What a script does with `KEYS[1]`, `ARGV[1]` being the value that the key must have. A time that is not
-/// above zero is refused, since scripts differ in what they do with it.
+/// The operation that a script performs on `KEYS[1]`, provided that the key's value equals
+/// `ARGV[1]`. A time of zero or less is rejected, because scripts differ in how they handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Script {
-    /// Removes it; answers 1, or 0.
+    /// Removes the key. Returns 1 on success, otherwise 0.
     Release,
-    /// The same; answers -1 if there is no value.
+    /// Like `Release`, but returns -1 if the key does not exist.
     ReleaseOrMissing,
-    /// Lets it live for `ARGV[2]` milliseconds; answers 1, or 0.
+    /// Sets the time to live to `ARGV[2]` milliseconds. Returns 1 on success, otherwise 0.
     Extend,
-    /// The same, or, if `ARGV[3]` is 0, so much longer than it would; only if it expires at all.
+    /// Like `Extend`, but adds to the remaining time if `ARGV[3]` is 0. Applies only to a key that
+    /// has an expiry.
     ExtendOrAdd,
-    /// Sets it to the same value, which lives for `ARGV[2]` milliseconds; answers 1, or 0.
+    /// Rewrites the same value with a time to live of `ARGV[2]` milliseconds. Returns 1 on success,
+    /// otherwise 0.
     Renew,
-    /// Sets it to `ARGV[1]` for `ARGV[2]` milliseconds if it has no value; answers 1, or 0.
+    /// Sets the key to `ARGV[1]` for `ARGV[2]` milliseconds if it does not exist. Returns 1 on
+    /// success, otherwise 0.
     Acquire,
 }
 
-/// Each known script in the plainest form.
+/// The known scripts, each in its simplest form.
 const KNOWN: &[(Script, &str)] = &[
     (
         Script::Release,
@@ -106,14 +110,15 @@ static BY_WORDS: LazyLock<BTreeMap<String, Script>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The scripts that clients of a store have sent, by their digests.
+/// The scripts that clients have sent to this store, keyed by digest.
 #[derive(Debug, Default)]
 pub(super) struct Scripts {
     by_digest: Mutex<BTreeMap<String, Script>>,
 }
 
 impl Scripts {
-    /// What a script does, if it is known; from now on also by its digest, which is returned.
+    /// Recognizes a script and caches it under its digest. Returns the script and the digest, or
+    /// `None` if it is unknown.
     pub(super) fn learn(&self, text: &[u8]) -> Option<(Script, String)> {
         if text.len() > SCRIPT_BYTES_MAX {
             return None;
@@ -128,19 +133,19 @@ impl Scripts {
         Some((script, digest))
     }
 
-    /// The script with a digest.
+    /// Looks up a cached script by its digest.
     pub(super) fn find(&self, digest: &[u8]) -> Option<Script> {
         let digest = std::str::from_utf8(digest).ok()?.to_ascii_lowercase();
         self.by_digest.lock().get(&digest).copied()
     }
 
-    /// Forgets all.
+    /// Clears the cache.
     pub(super) fn clear(&self) {
         self.by_digest.lock().clear();
     }
 }
 
-/// The words of a script, with variables numbered in the order in which they come.
+/// Normalizes a script into tokens, with variables numbered in order of first appearance.
 fn plain(text: &[u8]) -> String {
     const NAMES: [&str; 21] = [
         "if", "then", "else", "elseif", "end", "return", "local", "for", "in", "do", "not",
@@ -196,7 +201,7 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-/// The SHA-1 digest of a text (RFC 3174) in hexadecimal, by which clients name scripts.
+/// Returns the hexadecimal SHA-1 digest (RFC 3174) by which clients identify a script.
 fn sha1(text: &[u8]) -> String {
     let mut state: [u32; 5] = [
         0x6745_2301,

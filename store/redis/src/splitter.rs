@@ -1,14 +1,14 @@
-//! Bytes in, commands out: Redis's request protocol, without I/O and within bounds.
+//! An incremental parser for Redis's request protocol, with size limits and no I/O.
 //!
-//! A request is an array of bulk strings (`*2\r\n$3\r\nGET\r\n$1\r\na\r\n`) or, for people at a
-//! telnet, one line of words. Bytes may arrive cut anywhere: each is looked at once, and what has
-//! arrived of a command is kept, never what was only announced. Every argument becomes an
-//! allocation of its own, so that a key does not keep the bytes around it alive.
+//! A request is an array of bulk strings (`*2\r\n$3\r\nGET\r\n$1\r\na\r\n`) or, for telnet users,
+//! one line of words. Input may be split at any byte, and each byte is examined once. Memory is
+//! allocated only for bytes that have arrived, never for an announced length. Each argument gets
+//! its own allocation, so that a key does not keep the surrounding bytes alive.
 //!
-//! Whatever breaks the protocol is told in Redis's own words where it has some; nothing behind it
-//! can be understood, so the connection ends with it. Stricter than Redis in one point: an argument
-//! must really be followed by CR LF. A command that is only too long is passed over, without being
-//! kept, and refused.
+//! A protocol violation is reported with Redis's message, if it has one, and closes the connection
+//! because the remaining input cannot be parsed. The parser is stricter than Redis in one respect:
+//! an argument must be followed by CR LF. A command that is merely too long is skipped without
+//! being buffered, and then rejected.
 
 use bytes::Bytes;
 use tinykv_keys::VALUE_BYTES_MAX;
@@ -16,59 +16,60 @@ use tinykv_keys::VALUE_BYTES_MAX;
 use super::inline;
 use super::number;
 
-/// Longest line in bytes: a length, a count or a whole inline request.
+/// Maximum length in bytes of a line: a length, a count or a whole inline request.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Most arguments of a command, its name counted.
+/// Maximum number of arguments in a command, including its name.
 pub(super) const ARGUMENTS_MAX: usize = 1 << 20;
 
-/// Longest argument in bytes: the longest value there can be.
+/// Maximum length of an argument in bytes, equal to the maximum size of a value.
 pub(super) const ARGUMENT_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
-/// Longest argument that is passed over; as in Redis, what announces a longer one breaks the protocol.
+/// Maximum length of an argument that can be skipped. As in Redis, announcing a longer one is a
+/// protocol error.
 const PASSED_BYTES_MAX: usize = 512 << 20;
 
-/// Most bytes of a command, with [`ARGUMENT_COST_BYTES`] for each argument.
+/// Maximum size of a command in bytes, including [`ARGUMENT_COST_BYTES`] per argument.
 pub(super) const COMMAND_BYTES_MAX: usize = 32 << 20;
 
-/// What an argument takes in memory beside its bytes.
+/// Memory overhead of an argument.
 pub(super) const ARGUMENT_COST_BYTES: usize = 64;
 
-/// Arguments there is room for before the first has arrived.
+/// Maximum number of argument slots reserved before the first argument arrives.
 const ARGUMENTS_AT_FIRST: usize = 8;
 
-/// Why a command is not taken, and mostly why the connection cannot be understood any further. What it
-/// prints is Redis's text where that has one.
+/// The reason a request was rejected. Most variants also end the connection. The messages match
+/// Redis's wherever it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProtocolError {
-    /// The count behind `*` is no number, or too large.
+    /// The count after `*` is not a number or is too large.
     #[error("Protocol error: invalid multibulk length")]
     Count,
-    /// The length behind `$` is no number, negative, or too large.
+    /// The length after `$` is not a number, is negative or is too large.
     #[error("Protocol error: invalid bulk length")]
     Length,
-    /// An argument that does not begin with `$`.
+    /// An argument does not start with `$`.
     #[error("Protocol error: expected '$', got '{}'", .0.escape_ascii())]
     NoDollar(u8),
-    /// A line that does not end.
+    /// A line exceeds the length limit.
     #[error("Protocol error: too big {0}")]
     LineTooLong(&'static str),
-    /// A quote that is not closed, or is followed by more than a space.
+    /// A quote is unclosed, or a closing quote is followed by anything but whitespace.
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
-    /// See [`COMMAND_BYTES_MAX`]. The connection goes on.
+    /// The command exceeds [`COMMAND_BYTES_MAX`]. The connection stays open.
     #[error("the command takes more than {COMMAND_BYTES_MAX} bytes; send it in parts")]
     CommandTooLong,
-    /// See [`ARGUMENT_BYTES_MAX`]. The connection goes on.
+    /// An argument exceeds [`ARGUMENT_BYTES_MAX`]. The connection stays open.
     #[error("the value has {0} bytes, {ARGUMENT_BYTES_MAX} are allowed")]
     ArgumentTooLong(usize),
-    /// The bytes behind an argument are not CR LF.
+    /// An argument is not followed by CR LF.
     #[error("Protocol error: expected CR LF behind an argument")]
     NoLineEnd,
 }
 
 impl ProtocolError {
-    /// Whether the next command can be understood all the same.
+    /// Returns whether parsing can continue with the next command.
     pub(super) fn is_passed(&self) -> bool {
         matches!(
             self,
@@ -77,19 +78,19 @@ impl ProtocolError {
     }
 }
 
-/// What has arrived of the command under way.
+/// The parser state, including the partially received command.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
     state: State,
-    /// The beginning of the line under way.
+    /// The partially received line.
     line: Vec<u8>,
-    /// Finished arguments.
+    /// The completed arguments.
     arguments: Vec<Bytes>,
-    /// Their bytes.
+    /// Total size of the completed arguments.
     finished: usize,
-    /// What they and the one under way cost; see [`COMMAND_BYTES_MAX`].
+    /// The size charged for the completed and current arguments; see [`COMMAND_BYTES_MAX`].
     cost: usize,
-    /// Why the command under way is passed over.
+    /// The reason the current command is being skipped, if it is.
     refusal: Option<ProtocolError>,
 }
 
@@ -100,44 +101,44 @@ enum State {
     Between,
     /// In an inline request.
     Inline,
-    /// Behind `*`.
+    /// In the count line, after `*`.
     Count,
     /// In the line that begins with `$`.
     Length {
-        /// Arguments still to come, at least this one.
+        /// Number of remaining arguments, including this one.
         left: usize,
     },
     /// In an argument.
     Argument {
-        /// Arguments still to come, at least this one.
+        /// Number of remaining arguments, including this one.
         left: usize,
-        /// What has arrived of it.
+        /// The bytes received so far.
         data: Vec<u8>,
-        /// How many bytes it will have.
+        /// The argument's announced length.
         length: usize,
     },
-    /// In an argument that is passed over.
+    /// In an argument that is being skipped.
     Passed {
-        /// Arguments still to come, at least this one.
+        /// Number of remaining arguments, including this one.
         left: usize,
-        /// Bytes of it still to come.
+        /// Number of bytes left to skip.
         bytes: usize,
     },
-    /// Behind an argument.
+    /// In the CR LF after an argument.
     End {
-        /// Arguments still to come behind this one.
+        /// Number of arguments remaining after this one.
         left: usize,
         /// Whether the CR has been seen.
         cr: bool,
     },
-    /// Nothing more will be understood.
+    /// After a fatal protocol error.
     Broken(ProtocolError),
 }
 
 impl Splitter {
-    /// Takes bytes off the front of `input` until a command is complete, and returns it: at least
-    /// one argument. `None`: all of `input` was taken and more is needed. After an error that is not
-    /// [passed](ProtocolError::is_passed) every call returns the same error.
+    /// Consumes bytes from the front of `input` until a command is complete, and returns its
+    /// arguments (at least one). Returns `None` if all input was consumed and more is needed. After
+    /// an error that is not [passed](ProtocolError::is_passed), every call returns the same error.
     pub(super) fn next(&mut self, input: &mut &[u8]) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         while !input.is_empty() {
             match self.step(input) {
@@ -162,7 +163,7 @@ impl Splitter {
         Ok(None)
     }
 
-    /// Bytes held of a command that is not complete.
+    /// Returns the memory held for the incomplete command.
     pub(super) fn held(&self) -> usize {
         let under_way = match &self.state {
             State::Argument { data, .. } => data.capacity(),
@@ -256,7 +257,7 @@ impl Splitter {
             return Err(ProtocolError::Count);
         }
         self.state = match count {
-            // An empty array is nothing at all, as for Redis.
+            // An empty array is ignored, as in Redis.
             0 => State::Between,
             left => {
                 self.arguments.reserve(left.min(ARGUMENTS_AT_FIRST));
@@ -266,7 +267,8 @@ impl Splitter {
         Ok(None)
     }
 
-    /// `arrived` bytes are there already, of the argument or behind it.
+    /// Handles an argument's length line. `arrived` is the number of input bytes already available
+    /// after that line.
     fn on_length(
         &mut self,
         line: &[u8],
@@ -316,8 +318,8 @@ impl Splitter {
     }
 }
 
-/// Takes a line off the front of `input`, whose beginning may stand in `line`. Returned without
-/// its LF and the CR before that.
+/// Consumes a line from the front of `input`, continuing any partial line in `line`. Returns the
+/// complete line without its LF or CR LF.
 fn take_line(
     line: &mut Vec<u8>,
     input: &mut &[u8],
@@ -340,7 +342,7 @@ fn take_line(
     Ok(Some(std::mem::take(line)))
 }
 
-/// Makes room for `more` bytes: twice what there was, but never more than the whole needs.
+/// Reserves room for `more` bytes by doubling the capacity, but never beyond the final `length`.
 fn grow(data: &mut Vec<u8>, more: usize, length: usize) {
     if data.capacity() - data.len() < more {
         let wanted = (2 * data.capacity()).max(data.len() + more).min(length);

@@ -1,4 +1,4 @@
-//! Transactions of one command, and those between `MULTI` and `EXEC`.
+//! Executes transactions: those of a single command, and those between `MULTI` and `EXEC`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,17 +17,17 @@ use super::parts;
 use super::perform::{Outcome, refused};
 use super::reply::Reply;
 
-/// What becomes of a transaction of Redis's protocol whose keys lie in several regions.
+/// The execution mode for a Redis transaction whose keys span several regions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Multi {
-    /// It is carried out as one.
+    /// The whole transaction is atomic.
     #[default]
     Whole,
-    /// Each region's part is carried out as one, unless keys are watched.
+    /// Each region's part is atomic on its own; with watched keys, the whole transaction is atomic.
     ByRegion,
 }
 
-/// As the flag has it.
+/// Formats the mode as its command-line value.
 impl fmt::Display for Multi {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -37,7 +37,7 @@ impl fmt::Display for Multi {
     }
 }
 
-/// A command that is a transaction by itself.
+/// Executes a single command as a transaction.
 pub(super) async fn one(client: &RawClient, transaction: Transaction, form: Form) -> Outcome {
     match carry_out(client, transaction).await? {
         Transacted::Done(outcomes) => Ok(form.reply(&outcomes)),
@@ -46,7 +46,7 @@ pub(super) async fn one(client: &RawClient, transaction: Transaction, form: Form
     }
 }
 
-/// Remembers what keys are now.
+/// Records the current values of `keys` in `watched`.
 pub(super) async fn watch(client: &RawClient, keys: Vec<Bytes>, watched: &Watched) -> Outcome {
     match look(client, keys).await {
         Ok(expected) => {
@@ -60,7 +60,7 @@ pub(super) async fn watch(client: &RawClient, keys: Vec<Bytes>, watched: &Watche
     }
 }
 
-/// What keys are now.
+/// Reads the current values of `keys`.
 async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Reply> {
     let mut expected = Vec::with_capacity(keys.len());
     let mut bytes = 0;
@@ -87,7 +87,7 @@ async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Rep
     Ok(expected)
 }
 
-/// Carries out what was queued, as one transaction if that is possible or required.
+/// Executes the queued commands: atomically, unless the mode is by-region and no keys are watched.
 pub(super) async fn execute(
     client: &RawClient,
     queue: Queue,
@@ -119,7 +119,8 @@ pub(super) async fn execute(
         });
     }
     let done = match multi {
-        // Nothing else compares the watched keys at the moment of the writes.
+        // Watched keys require a single transaction, which compares them atomically with the
+        // writes.
         Multi::ByRegion if expected.is_empty() => parts::carry_out(client, steps).await?,
         _ => carry_out(client, Transaction { expected, steps }).await?,
     };
@@ -140,23 +141,23 @@ pub(super) async fn execute(
     Ok(Reply::Array(replies.collect()))
 }
 
-/// Has a transaction carried out as one.
+/// Executes a transaction atomically, across any number of regions.
 async fn carry_out(client: &RawClient, transaction: Transaction) -> Result<Transacted, Reply> {
     hand_over(client, transaction, Scope::AnyRegions)
         .await
         .map_err(told)
 }
 
-/// Where the keys of a transaction may lie.
+/// The allowed locations of a transaction's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     AnyRegions,
     OneRegion,
-    /// In one region, under the prefixes of their keyspaces.
+    /// One region, with keys that include their keyspace prefixes.
     Keyspace,
 }
 
-/// Hands a transaction to the leader of its lowest key.
+/// Submits a transaction to the leader of the region that contains its lowest key.
 pub(super) async fn hand_over(
     client: &RawClient,
     transaction: Transaction,
@@ -202,9 +203,9 @@ pub(super) fn told(error: TransactError) -> Reply {
         TransactError::Apart(keys) => {
             let [one, other] = keys.map(|key| key.escape_ascii().to_string());
             Reply::Error(format!(
-                "CROSSSLOT nothing was done: '{one}' and '{other}' lie in different regions, \
+                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \
                  which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
-                 let the keys begin alike, with a tag in braces"
+                 give the keys a common prefix with a tag in braces"
             ))
         }
     }

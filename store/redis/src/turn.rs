@@ -1,23 +1,24 @@
-//! Who goes on although all connections together hold too much.
+//! Chooses the one connection that may continue when the server-wide memory limit is exceeded.
 //!
-//! Memory that is full of commands half received would stay so: none could be completed, answered and
-//! let go. So one connection at a time may go beyond the bound. Without I/O.
+//! If partially received commands filled the memory, none of them could be completed, answered and
+//! freed. One connection at a time may therefore exceed the limit. This module does no I/O.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After this time another connection may have the turn: the client may have fallen silent.
+/// Time after which another connection may take the turn, in case the holder's client has stopped
+/// sending.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The turn of one connection.
+/// The permission to exceed the memory limit, held by at most one connection.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     holder: Option<(u64, Instant)>,
 }
 
 impl Turn {
-    /// Whether the connection has the turn; it takes it if it is free.
+    /// Takes the turn if it is free or has expired. Returns whether `connection` holds it.
     pub(super) fn take(&mut self, connection: u64, now: Instant) -> bool {
         match self.holder {
             Some((holder, _)) if holder == connection => true,
@@ -29,7 +30,7 @@ impl Turn {
         }
     }
 
-    /// The connection holds little again.
+    /// Releases the turn if `connection` holds it.
     pub(super) fn end(&mut self, connection: u64) {
         self.holder.take_if(|(holder, _)| *holder == connection);
     }

@@ -1,4 +1,4 @@
-//! `COMMAND` in all its forms: what clients and `redis-cli` ask about commands.
+//! `COMMAND` and its subcommands, which describe the supported commands to clients and `redis-cli`.
 
 use bytes::Bytes;
 
@@ -50,15 +50,15 @@ pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
         ("help", []) => answer(help(&[
             "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
             "(no subcommand)",
-            "    Describe all commands for programs.",
+            "    Return details about all commands.",
             "COUNT",
-            "    Return how many commands there are.",
+            "    Return the number of commands.",
             "DOCS [<command-name> ...]",
-            "    Describe commands for people.",
+            "    Return the documentation of commands.",
             "GETKEYS <full-command>, GETKEYSANDFLAGS <full-command>",
             "    Return the keys of a command.",
             "INFO [<command-name> ...]",
-            "    Describe commands for programs.",
+            "    Return details about commands.",
             "LIST [FILTERBY (MODULE|ACLCAT|PATTERN) <value>]",
             "    Return the names of the commands.",
         ])),
@@ -69,7 +69,7 @@ pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     }
 }
 
-/// The names that `COMMAND LIST FILTERBY` chooses.
+/// Returns the command names that match a `COMMAND LIST FILTERBY` filter.
 fn filtered(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
     let value = value.to_ascii_lowercase();
     let chosen: &dyn Fn(&Spec) -> bool = match &kind.to_ascii_lowercase()[..] {
@@ -90,7 +90,7 @@ fn filtered(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
     Ok(chosen.map(|spec| spec.name).collect())
 }
 
-/// The keys of a whole command.
+/// Returns the specification and the key arguments of a complete command.
 fn keys_of(words: &[Bytes]) -> Result<(&'static Spec, Vec<Bytes>), Reply> {
     let spec = words.first().and_then(|name| table::find(name));
     let spec = spec.ok_or_else(|| Reply::error("Invalid command specified"))?;
@@ -124,7 +124,7 @@ fn keys_of(words: &[Bytes]) -> Result<(&'static Spec, Vec<Bytes>), Reply> {
     }
 }
 
-/// A command as `COMMAND` lists it.
+/// Returns a command's entry in the reply to `COMMAND`.
 fn about(spec: &Spec) -> Reply {
     let flags = spec.flags.iter().map(|flag| Reply::Simple(flag));
     let (first, last, step) = spec.keys;
@@ -143,7 +143,7 @@ fn about(spec: &Spec) -> Reply {
     ])
 }
 
-/// Commands as `COMMAND DOCS` describes them.
+/// Returns the reply to `COMMAND DOCS` for the given commands.
 fn docs(specs: impl Iterator<Item = &'static Spec>) -> Reply {
     let docs = specs.map(|spec| {
         let doc = Reply::Map(vec![

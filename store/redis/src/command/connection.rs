@@ -1,4 +1,4 @@
-//! Commands about the connection itself.
+//! Connection management commands.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use super::{
 
 type Plan = Result<Action, Reply>;
 
-/// Commands that a connection may send that asked for a database there is not.
+/// The commands still allowed after a connection has selected a nonexistent database.
 pub(super) const LEADS_BACK: [&str; 3] = ["select", "reset", "quit"];
 
-/// The answer to any other.
+/// Returns the error for any other command on such a connection.
 pub(super) fn lost(name: &str) -> Reply {
     Reply::error(format!(
         "'{name}' was not carried out: this connection chose a database that does not exist; say \
@@ -67,8 +67,8 @@ pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-/// The connection has checked the secret before the command is planned. Where nothing is protected, the default
-/// user takes any, as in a Redis without passwords.
+/// Completes a login whose secret the connection has already verified. If authentication is
+/// disabled, accepts any password for the default user, like a Redis without passwords.
 fn authenticate(user: &Bytes, session: &Session) -> Result<(), Reply> {
     match &user[..] {
         _ if session.user.is_some() => Ok(()),
@@ -155,8 +155,8 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             session.name = checked_name(name)?;
             answer(Reply::Simple("OK"))
         }
-        // What library it is, and whether it may be turned out for lack of memory: nothing here
-        // depends on either. No client is ever paused.
+        // The client's library and its eviction settings have no effect here, and clients are never
+        // paused.
         ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) | ("unpause", []) => {
             answer(Reply::Simple("OK"))
         }
@@ -173,22 +173,22 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         )),
         ("reply", [how]) => match &how.to_ascii_lowercase()[..] {
             b"on" => answer(Reply::Simple("OK")),
-            b"off" | b"skip" => Err(Reply::error("every command is answered here")),
+            b"off" | b"skip" => Err(Reply::error("replies cannot be turned off")),
             _ => Err(syntax_error()),
         },
         ("kill" | "pause" | "unblock", [_, ..]) => {
-            Err(Reply::error("connections do not know of each other here"))
+            Err(Reply::error("managing other connections is not supported"))
         }
         ("help", []) => answer(help(&[
             "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
             "GETNAME",
             "    Return the name of the connection.",
             "ID",
-            "    Return the number of the connection.",
+            "    Return the ID of the connection.",
             "INFO, LIST",
             "    Describe this connection.",
             "SETNAME <name>",
-            "    Give the connection a name.",
+            "    Set the name of the connection.",
         ])),
         (
             "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"
@@ -201,7 +201,7 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-/// The connection as `CLIENT LIST` has it.
+/// Describes the connection in the format of `CLIENT LIST`.
 fn description(session: &Session) -> String {
     let (id, protocol) = (session.id, session.protocol.number());
     let name = String::from_utf8_lossy(&session.name);
@@ -211,7 +211,7 @@ fn description(session: &Session) -> String {
     format!("id={id} name={name} flags=N db=0 multi={queued} user={user} resp={protocol}\n")
 }
 
-/// A name without spaces and special characters.
+/// Validates a connection name, which must be short and free of spaces and special characters.
 fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err(Reply::error(

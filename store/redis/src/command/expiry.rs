@@ -1,4 +1,4 @@
-//! Commands for the time that keys live.
+//! Commands that read and set the expiry of keys.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) fn persist(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::Persist(arguments.key(0)?)))
 }
 
-/// `GETEX`: a value, and another expiry for it.
+/// Plans `GETEX`, which returns a value and optionally changes its expiry.
 pub(super) fn getex(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let name = |word: &Bytes| word.to_ascii_lowercase();
     let expiry = match &arguments.words[1..] {
@@ -69,7 +69,7 @@ pub(super) fn getex(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Call(Call::one(expire, Form::Previous)))
 }
 
-/// Sets an expiry; one that is over already removes the key.
+/// Plans a command that sets an expiry. An expiry in the past removes the key.
 fn expire_at(arguments: &Arguments<'_>, timing: Timing, session: &Session) -> Plan {
     let only = condition(&arguments.words[2..])?;
     let time = arguments.number(1)?;
@@ -92,7 +92,7 @@ fn expire_at(arguments: &Arguments<'_>, timing: Timing, session: &Session) -> Pl
     Ok(Action::Call(Call::one(expire, Form::Count)))
 }
 
-/// `NX`, `XX`, `GT` and `LT`.
+/// Parses the options `NX`, `XX`, `GT` and `LT`.
 fn condition(options: &[Bytes]) -> Result<ExpiryCondition, Reply> {
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     for option in options {

@@ -1,4 +1,4 @@
-//! Commands for keys, whatever their values are.
+//! Generic commands, which apply to keys regardless of their values.
 
 use bytes::Bytes;
 use tinykv_command::transaction::Change;
@@ -9,10 +9,10 @@ use crate::glob;
 
 type Plan = Result<Action, Reply>;
 
-/// Keys a `SCAN` looks at unless told otherwise.
+/// Default number of keys that one `SCAN` examines.
 const SCAN_COUNT: u64 = 10;
 
-/// Most keys one `SCAN` looks at; a larger count is lowered to it.
+/// Maximum number of keys that one `SCAN` examines. A larger `COUNT` is clamped to it.
 const SCAN_COUNT_MAX: u64 = 10_240;
 
 pub(super) fn del(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -83,13 +83,13 @@ pub(super) fn object(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
             return Ok(Action::Answer(help(&[
                 "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
                 "ENCODING <key>",
-                "    How Redis would hold the value in memory.",
+                "    Return the encoding that Redis would use for the value.",
                 "FREQ <key>",
-                "    Is refused: how often a key is used is not counted.",
+                "    Return an error: access frequency is not tracked.",
                 "IDLETIME <key>",
-                "    Always 0: when a key was used last is not kept.",
+                "    Always return 0: access times are not tracked.",
                 "REFCOUNT <key>",
-                "    Always 1.",
+                "    Always return 1.",
             ])));
         }
         ("encoding" | "refcount" | "idletime" | "freq" | "help", _) => {
@@ -119,7 +119,7 @@ pub(super) fn memory(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
         ("help", []) => Ok(Action::Answer(help(&[
             "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
             "USAGE <key> [SAMPLES <count>]",
-            "    How many bytes the key and its value take.",
+            "    Return the size of the key and its value in bytes.",
         ]))),
         ("usage" | "help", _) => Err(arguments.wrong_subcommand_arity()),
         _ => Err(arguments.unknown_subcommand()),
@@ -135,7 +135,7 @@ pub(super) fn flush(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::Flush))
 }
 
-/// A pattern that does not take too long to match.
+/// Rejects a pattern that is too long to match quickly.
 fn checked_pattern(pattern: &Bytes) -> Result<Bytes, Reply> {
     match pattern.len() {
         0..=glob::PATTERN_BYTES_MAX => Ok(pattern.clone()),

@@ -1,6 +1,7 @@
-//! Commands of Redis for what is not served, so that their refusal can say what that is.
+//! The Redis commands of unsupported features, listed so that an error can name the missing
+//! feature.
 
-/// What is missing, and its commands in Redis 7.0.
+/// Each unsupported feature, with its commands in Redis 7.0.
 const MISSING: [(&str, &str); 9] = [
     (
         "lists",
@@ -33,9 +34,9 @@ const MISSING: [(&str, &str); 9] = [
         "bitmaps",
         "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
     ),
-    ("counts of unique elements", "pfadd pfcount pfmerge"),
+    ("HyperLogLogs", "pfadd pfcount pfmerge"),
     (
-        "places",
+        "geospatial indexes",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
     ),
@@ -45,7 +46,7 @@ const MISSING: [(&str, &str); 9] = [
     ),
 ];
 
-/// What a command would need that there is not; nothing of one that Redis does not have either.
+/// Returns the unsupported feature that a command needs, or `None` if the command is not listed.
 pub(super) fn needs(name: &[u8]) -> Option<&'static str> {
     let has = |names: &str| {
         let mut names = names.split(' ');

@@ -1,7 +1,8 @@
-//! What a command asks for: its words become an answer that is known at once, or a call.
+//! Plans commands: turns a command's words into either an immediate reply or a call.
 //!
-//! No I/O: names, numbers of arguments, options and numbers are checked here, in Redis's order and
-//! with its texts; what is left to do is a [`Call`], one call of the client for most commands.
+//! This module does no I/O. It validates names, argument counts, options and numbers in the same
+//! order as Redis and with the same error messages. The remaining work is a [`Call`], which for
+//! most commands maps to a single client call.
 
 mod commands;
 mod connection;
@@ -33,34 +34,36 @@ pub(super) use steps::{Form, part};
 pub(super) use table::UNKNOWN;
 pub(super) use transaction::{Queue, Queued, Watched};
 
-/// Longest name of a connection, and most of an unknown command that is told back, in bytes.
+/// Maximum length in bytes of a connection name, and of the text that an error echoes from an
+/// unknown command.
 const TOLD_BYTES_MAX: usize = 128;
 
-/// What a connection has said about itself.
+/// The state that a connection's commands have set.
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// Its number, unique in this process.
+    /// The connection id, unique within this process.
     pub(super) id: u64,
-    /// Its name; empty until it gives one.
+    /// The connection's name; empty until the client sets one.
     pub(super) name: Bytes,
-    /// The user that it has proved to be.
+    /// The authenticated user.
     pub(super) user: Option<String>,
-    /// The version of the protocol it asked for last.
+    /// The most recently requested protocol version.
     pub(super) protocol: Protocol,
-    /// What was sent since `MULTI`, up to `EXEC` or `DISCARD`.
+    /// The commands queued since `MULTI`, until `EXEC` or `DISCARD`.
     pub(super) queue: Option<Queue>,
-    /// The keys that `WATCH` has named since the last transaction, if any.
+    /// The keys watched since the last transaction, if any.
     pub(super) watched: Option<Watched>,
-    /// Whether it asked for a database that does not exist, and for none that does since.
+    /// Whether the last `SELECT` named a nonexistent database.
     pub(super) is_lost: bool,
-    /// The scripts that the clients of the store have sent.
+    /// The store's script cache, shared by all connections.
     pub(super) scripts: Arc<Scripts>,
-    /// Converts Unix times.
+    /// The clock used to convert Unix times.
     pub(super) clock: crate::Clock,
 }
 
 impl Session {
-    /// A command was refused: if it belonged to a transaction, that will not be carried out.
+    /// Marks the open transaction, if any, as failed after a rejected command, so that `EXEC`
+    /// discards it.
     pub(super) fn spoil(&mut self) {
         if let Some(queue) = &mut self.queue {
             queue.spoil();
@@ -68,204 +71,190 @@ impl Session {
     }
 }
 
-/// What has to be done for a command.
+/// The action that a command requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Nothing but to answer.
+    /// Sends a reply.
     Answer(Reply),
-    /// To answer, and everything from this answer on, in another version of the protocol.
+    /// Switches the protocol version, starting with this reply.
     Speak(Protocol, Reply),
-    /// To tell about the process.
+    /// Reports information about the process.
     Info(Sections),
-    /// To tell the time.
+    /// Reports the current time.
     Time,
-    /// To answer and close.
+    /// Sends a reply and closes the connection.
     Quit(Reply),
-    /// To close without a word.
+    /// Closes the connection without a reply.
     Drop,
-    /// To ask the stores.
+    /// Sends a request to the stores.
     Call(Call),
 }
 
-/// What is asked of the stores. Keys and values have been checked for their length.
+/// A request to the stores. The lengths of its keys and values are already validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Call {
-    /// The value.
+    /// Reads a value.
     Get(Bytes),
-    /// The values, in this order.
+    /// Reads several values, in the given order.
     GetMany(Vec<Bytes>),
-    /// How long the value is.
+    /// Reads the length of a value.
     Length(Bytes),
-    /// What kind of value it is.
+    /// Reads the type of a value.
     Kind(Bytes),
-    /// How many of these exist; one named twice counts twice.
+    /// Counts the keys that exist. A key listed twice counts twice.
     Exists(Vec<Bytes>),
-    /// Store a value.
+    /// Stores a value.
     Set {
-        /// Where.
         key: Bytes,
-        /// What.
         value: Bytes,
-        /// Under which condition and for how long.
+        /// The write condition and the time to live.
         options: PutOptions,
-        /// Whether the answer is 1 or 0 rather than `OK` or nothing.
+        /// Whether the reply is 1 or 0, rather than `OK` or null.
         counted: bool,
     },
-    /// Store several values.
+    /// Stores several values.
     SetMany(Vec<(Bytes, Bytes)>),
-    /// Remove keys and count those that existed.
+    /// Removes keys and counts those that existed.
     Remove(Vec<Bytes>),
-    /// Add to a number.
+    /// Adds to an integer value.
     Increment {
-        /// Where.
         key: Bytes,
-        /// How much.
+        /// The amount to add.
         delta: i64,
     },
-    /// Add to the end of a value.
+    /// Appends to a value.
     Append {
-        /// Where.
         key: Bytes,
-        /// What.
+        /// The bytes to append.
         value: Bytes,
     },
-    /// Set how long a key lives.
+    /// Sets a key's time to live.
     Expire {
-        /// Which.
         key: Bytes,
-        /// How long from now.
+        /// The time to live, measured from now.
         ttl: Duration,
     },
-    /// Let a key live for ever.
+    /// Removes a key's expiry.
     Persist(Bytes),
-    /// How long a key will live.
+    /// Reads a key's remaining time to live.
     TimeLeft {
-        /// Which.
         key: Bytes,
-        /// What the answer counts.
+        /// The unit of the reply.
         unit: Unit,
     },
-    /// Some keys, and where to go on.
+    /// Reads a page of keys and returns the next cursor.
     Scan(Page),
-    /// How many keys there are.
+    /// Counts all keys.
     Count,
-    /// What `INFO` tells of the keys, behind this text.
+    /// Appends the keyspace section of `INFO` to this text.
     CountBehind(String),
-    /// All keys that look like this.
+    /// Lists all keys that match a pattern.
     Keys(Bytes),
-    /// Any key.
+    /// Picks a random key.
     RandomKey,
-    /// Remove all keys.
+    /// Removes all keys.
     Flush,
-    /// A part of a value, from one byte to another; below zero they count from its end.
+    /// Reads a byte range of a value. Negative offsets count from the end.
     Part {
-        /// Which value.
         key: Bytes,
-        /// The first byte.
+        /// The offset of the first byte.
         start: i64,
-        /// The last.
+        /// The offset of the last byte, inclusive.
         end: i64,
     },
-    /// What two values have in common.
+    /// Computes the longest common subsequence of two values.
     CommonSubsequence {
-        /// Which.
         keys: [Bytes; 2],
-        /// What to tell of it.
+        /// The parts of the result to return.
         wanted: Wanted,
     },
-    /// How a value would be held by Redis.
+    /// Reports a property of a value as Redis would, for `OBJECT` and `MEMORY USAGE`.
     About {
-        /// Which value.
         key: Bytes,
-        /// What to tell.
+        /// The property to report.
         about: About,
     },
-    /// Steps that are taken as one.
+    /// Executes steps atomically.
     Transact {
-        /// The steps.
         transaction: Transaction,
-        /// Their answer.
+        /// The form of the reply.
         form: Form,
     },
-    /// Remember what keys are.
+    /// Records the current values of keys, for `WATCH`.
     Watch {
-        /// Which.
         keys: Vec<Bytes>,
-        /// Where.
+        /// The shared set in which the values are recorded.
         watched: Watched,
     },
-    /// Carry out what was queued.
+    /// Executes the queued commands.
     Execute {
-        /// What.
         queue: Queue,
-        /// Only if these keys are what they were.
+        /// The watched keys, which must be unchanged for the commands to run.
         watched: Option<Watched>,
     },
 }
 
-/// Some keys.
+/// A request for one page of a `SCAN`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Page {
-    /// What an earlier answer said; 0 begins.
+    /// The cursor from the previous reply, or 0 to start a scan.
     pub(super) cursor: u64,
-    /// What the keys look like.
+    /// The pattern that keys must match.
     pub(super) pattern: Option<Bytes>,
-    /// How many keys to look at.
+    /// Number of keys to examine.
     pub(super) count: u64,
-    /// Whether values of the wanted kind exist at all.
+    /// Whether the `TYPE` filter can match any key.
     pub(super) any: bool,
 }
 
-/// What can be told of a value.
+/// A property of a value that `OBJECT` or `MEMORY` reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum About {
-    /// The name of its encoding.
+    /// The name of the value's encoding.
     Encoding,
-    /// How many names it has.
+    /// The reference count.
     References,
-    /// Seconds since it was used.
+    /// Seconds since the last access.
     IdleTime,
-    /// How often it is used.
+    /// The access frequency.
     Frequency,
-    /// The bytes it takes.
+    /// Memory usage in bytes.
     Memory,
 }
 
-/// What times are counted in.
+/// The unit of a time in a command or reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
-    /// Seconds.
     Seconds,
-    /// Milliseconds.
     Milliseconds,
 }
 
-/// What a call touches, for the order of the calls of a connection.
+/// The keys that a call accesses, used to order the calls of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// Reads these keys.
     Read(Vec<Bytes>),
     /// Writes these keys.
     Write(Vec<Bytes>),
-    /// Reads any key.
+    /// May access any key.
     Everything,
 }
 
 impl Access {
-    /// Whether the answer may be as long as what is stored.
+    /// Returns whether the reply may be as large as the stored data.
     pub(super) fn reads(&self) -> bool {
         !matches!(self, Access::Write(_))
     }
 }
 
 impl Call {
-    /// One step.
+    /// Creates a transaction with a single step.
     pub(super) fn one(step: Step, form: Form) -> Call {
         let transaction = Transaction::one(step);
         Call::Transact { transaction, form }
     }
 
-    /// What it touches.
+    /// Returns the keys that the call accesses.
     pub(super) fn access(&self) -> Access {
         match self {
             Call::Get(key)
@@ -307,7 +296,7 @@ impl Call {
     }
 }
 
-/// The name of a command as the table has it, or [`UNKNOWN`].
+/// Returns a command's canonical name from the table, or [`UNKNOWN`].
 pub(super) fn name(words: &[Bytes]) -> &'static str {
     words
         .first()
@@ -315,12 +304,14 @@ pub(super) fn name(words: &[Bytes]) -> &'static str {
         .map_or(UNKNOWN, |spec| spec.name)
 }
 
-/// What to do for a command, and its name for the figures ([`UNKNOWN`] if it has none).
+/// Plans a command. Returns its name for the metrics ([`UNKNOWN`] if it is not in the table) and
+/// its action.
 pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Action) {
     let Some((name, arguments)) = words.split_first() else {
         return (UNKNOWN, Action::Drop);
     };
-    // What a browser sends that was lured here; it must not get as far as its next line.
+    // These words indicate an HTTP request from a browser in a cross-protocol attack. Close the
+    // connection before the next line can run as a command.
     if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
         return (UNKNOWN, Action::Drop);
     }
@@ -351,40 +342,40 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
     (spec.name, action.unwrap_or_else(Action::Answer))
 }
 
-/// What stands behind the name of a command, as many words as it takes.
+/// A command's arguments, whose number has been checked against its arity.
 struct Arguments<'a> {
-    /// The name, for errors.
+    /// The command's name, for error messages.
     name: &'static str,
     words: &'a [Bytes],
 }
 
 impl Arguments<'_> {
-    /// The key at a place.
+    /// Returns the argument at index `at` as a validated key.
     fn key(&self, at: usize) -> Result<Bytes, Reply> {
         checked_key(&self.words[at])
     }
 
-    /// All words, as keys.
+    /// Returns all arguments as validated keys.
     fn keys(&self) -> Result<Vec<Bytes>, Reply> {
         self.words.iter().map(checked_key).collect()
     }
 
-    /// The number at a place.
+    /// Parses the argument at index `at` as an integer.
     fn number(&self, at: usize) -> Result<i64, Reply> {
         integer(&self.words[at])
     }
 
-    /// How many words there are too few or too many.
+    /// Returns the error for a wrong number of arguments.
     fn wrong_arity(&self) -> Reply {
         wrong_arity(self.name)
     }
 
-    /// A time to live out of its range.
+    /// Returns the error for an out-of-range time to live.
     fn invalid_expire(&self) -> Reply {
         Reply::error(format!("invalid expire time in '{}' command", self.name))
     }
 
-    /// A subcommand, in lower case.
+    /// Returns the subcommand in lowercase.
     fn subcommand(&self) -> String {
         self.words[0]
             .to_ascii_lowercase()
@@ -392,12 +383,12 @@ impl Arguments<'_> {
             .to_string()
     }
 
-    /// Too few or too many words behind a subcommand.
+    /// Returns the error for a wrong number of arguments to a subcommand.
     fn wrong_subcommand_arity(&self) -> Reply {
         wrong_arity(&format!("{}|{}", self.name, self.subcommand()))
     }
 
-    /// A subcommand that does not exist.
+    /// Returns the error for an unknown subcommand.
     fn unknown_subcommand(&self) -> Reply {
         let told = told(&self.words[0]);
         let name = self.name.to_ascii_uppercase();
@@ -405,14 +396,14 @@ impl Arguments<'_> {
     }
 }
 
-/// Lines of help.
+/// Builds the reply to a `HELP` subcommand.
 fn help(lines: &[&'static str]) -> Reply {
     let last = ["HELP", "    Print this help."];
     let lines = lines.iter().copied().chain(last);
     Reply::Array(lines.map(Reply::Simple).collect())
 }
 
-/// A key that a store takes.
+/// Validates a key against the store's limits.
 fn checked_key(word: &Bytes) -> Result<Bytes, Reply> {
     match tinykv_keys::check_key(word) {
         Ok(()) => Ok(word.clone()),
@@ -424,7 +415,7 @@ fn checked_key(word: &Bytes) -> Result<Bytes, Reply> {
     }
 }
 
-/// A number in a word.
+/// Parses an argument as an integer.
 fn integer(word: &[u8]) -> Result<i64, Reply> {
     number::parse(word).ok_or_else(|| Reply::error("value is not an integer or out of range"))
 }
@@ -437,7 +428,7 @@ fn wrong_arity(name: &str) -> Reply {
     Reply::error(format!("wrong number of arguments for '{name}' command"))
 }
 
-/// A command that does not exist, told back with its first arguments.
+/// Returns the error for an unknown command, which echoes its first arguments.
 fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     if let Some(what) = missing::needs(name) {
         let name = told(name);
@@ -458,7 +449,7 @@ fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     ))
 }
 
-/// The beginning of a word, readable.
+/// Returns a printable prefix of a word, for use in error messages.
 fn told(word: &[u8]) -> String {
     let beginning = &word[..word.len().min(TOLD_BYTES_MAX)];
     String::from_utf8_lossy(beginning).replace(char::is_control, "?")

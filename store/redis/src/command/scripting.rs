@@ -1,4 +1,4 @@
-//! `EVAL` and its like, for the scripts that are known.
+//! `EVAL`, `EVALSHA` and `SCRIPT`, for the supported lock scripts.
 
 use bytes::Bytes;
 use tinykv_command::limits::TTL_MS_MAX;
@@ -10,8 +10,8 @@ use crate::scripts::Script;
 
 type Plan = Result<Action, Reply>;
 
-const UNKNOWN: &str = "this script is not supported: only those are by which locks are taken, \
-                       released and extended, each on one key";
+const UNKNOWN: &str = "this script is not supported: only scripts that acquire, release or \
+                       extend a lock on one key are";
 
 pub(super) fn eval(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let (keys, values) = keys(arguments)?;
@@ -48,11 +48,11 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("help", []) => help(&[
             "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
             "EXISTS <sha1> [<sha1> ...]",
-            "    Whether scripts with these digests are known to this store.",
+            "    Return whether this store has cached the scripts with these digests.",
             "FLUSH [ASYNC|SYNC]",
-            "    Forget all scripts.",
+            "    Remove all scripts from the cache.",
             "LOAD <script>",
-            "    Return the digest of a script by which a lock is taken, released or extended.",
+            "    Cache a script that acquires, releases or extends a lock; return its digest.",
         ]),
         ("load" | "exists" | "flush" | "help", _) => {
             return Err(arguments.wrong_subcommand_arity());
@@ -62,7 +62,7 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Answer(answer))
 }
 
-/// The keys of a script, and its other arguments.
+/// Splits a script's arguments into its keys and the remaining arguments.
 fn keys<'a>(arguments: &Arguments<'a>) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
     let count = arguments.number(1)?;
     let words = &arguments.words[2..];

@@ -1,4 +1,4 @@
-//! Commands about the store.
+//! Server commands, which report on the store.
 
 use tinykv_node::settings::VERSION;
 
@@ -10,10 +10,11 @@ use crate::splitter::ARGUMENT_BYTES_MAX;
 
 type Plan = Result<Action, Reply>;
 
-/// The name of the software in `HELLO`.
+/// The server name reported by `HELLO`.
 pub(super) const SERVER: &str = "tinykv";
 
-/// The version of Redis whose answers are followed. Libraries choose what they send by it.
+/// The Redis version whose behavior this server follows. Client libraries use it to decide which
+/// commands to send.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 pub(super) fn dbsize(_: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -30,12 +31,12 @@ pub(super) fn time(_: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Time)
 }
 
-/// The sections of `INFO` that are asked for, in lower case; none: all.
+/// The requested `INFO` sections, in lowercase. An empty list means all sections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sections(Vec<String>);
 
 impl Sections {
-    /// Whether a section belongs to the answer.
+    /// Returns whether the section `name` was requested.
     pub(crate) fn have(&self, name: &str) -> bool {
         let is_all = |it: &str| matches!(it, "all" | "everything" | "default");
         let mut names = self.0.iter();
@@ -43,7 +44,7 @@ impl Sections {
     }
 }
 
-/// What `INFO` tells.
+/// The values that `INFO` reports.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
     /// Id of the store.
@@ -52,26 +53,27 @@ pub(crate) struct Facts {
     pub(crate) cluster: u64,
     /// Port of this server.
     pub(crate) port: u16,
-    /// Seconds since the start.
+    /// Seconds since the server started.
     pub(crate) uptime_seconds: u64,
-    /// Memory that the process takes.
+    /// Resident memory of the process.
     pub(crate) memory_bytes: u64,
-    /// How `EXEC` carries out a transaction.
+    /// The execution mode of `EXEC`.
     pub(crate) multi: Multi,
-    /// Connections that are open.
+    /// Number of open connections.
     pub(crate) connections: u64,
-    /// Connections since the start, refused ones not counted.
+    /// Number of connections accepted since startup.
     pub(crate) connections_total: u64,
-    /// Connections refused because there were too many.
+    /// Number of connections rejected because of the connection limit.
     pub(crate) connections_refused: u64,
-    /// Commands since the start.
+    /// Number of commands since startup.
     pub(crate) commands_total: u64,
-    /// Commands that ended in an error.
+    /// Number of error replies since startup.
     pub(crate) errors_total: u64,
 }
 
 impl Facts {
-    /// The sections asked for, but that of the keys, which have to be counted.
+    /// Formats the requested sections, except for the keyspace section, which requires counting the
+    /// keys.
     pub(crate) fn text(&self, wanted: &Sections) -> String {
         let text = self.sections().into_iter().filter_map(|(name, lines)| {
             let lines = lines
@@ -174,10 +176,10 @@ pub(super) fn config(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     }
 }
 
-/// What of Redis's settings has a meaning here.
+/// Returns the Redis settings that are meaningful for this server.
 fn settings() -> [(&'static str, String); 9] {
     [
-        // Every write is durable on a majority before its answer.
+        // Every write is durable on a majority before it is acknowledged.
         ("appendonly", "yes".to_owned()),
         ("appendfsync", "always".to_owned()),
         ("save", String::new()),

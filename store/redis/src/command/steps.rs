@@ -1,4 +1,4 @@
-//! Commands as steps of a transaction, and the outcomes of steps as answers.
+//! Converts commands into transaction steps, and step outcomes into replies.
 
 use bytes::Bytes;
 use tinykv_command::transaction::{
@@ -8,45 +8,45 @@ use tinykv_command::value::PlacementTime;
 
 use super::{Call, Reply, Unit};
 
-/// How the outcomes of a command's steps become its answer.
+/// The rule that turns the outcomes of a command's steps into its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// `OK`, whatever was there.
+    /// Always `OK`.
     Ok,
-    /// `OK` if the change was made, nothing if not.
+    /// `OK` if the change was applied, otherwise null.
     OkIfDone,
-    /// How many of the changes were made.
+    /// The number of changes applied.
     Count,
-    /// The same; 0 if there is no value to copy.
+    /// The number of changes applied, or 0 if there is no value to copy.
     CountFound,
-    /// The same; -1 if there was no value.
+    /// The number of changes applied, or -1 if there was no value.
     CountOrMissing,
-    /// 1 if all changes were made, 0 if none was.
+    /// 1 if all changes were applied, 0 if none was.
     All,
-    /// The value from before.
+    /// The previous value.
     Previous,
-    /// The values from before, as a list.
+    /// The previous values, as an array.
     PreviousOfAll,
     /// The new number or length.
     Number,
     /// The new decimal number.
     Text,
-    /// How long the value from before was.
+    /// The length of the previous value.
     Length,
-    /// A part of it, see [`Call::Part`].
+    /// A byte range of the previous value; see [`Call::Part`].
     Part(i64, i64),
-    /// What kind of value there was.
+    /// The type of the previous value.
     Kind,
-    /// How many of the keys existed.
+    /// The number of keys that existed.
     Existed,
-    /// When the value from before expires, since 1970.
+    /// The expiry of the previous value, as a Unix time.
     ExpiresAt(Unit, crate::Times),
-    /// How long it will live.
+    /// The remaining time to live.
     TimeLeft(Unit),
 }
 
 impl Form {
-    /// The answer to a command whose steps came to this.
+    /// Builds a command's reply from the outcomes of its steps.
     pub(crate) fn reply(self, outcomes: &[Result<StepOutcome, StepError>]) -> Reply {
         let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         match errors.next() {
@@ -98,7 +98,8 @@ fn previous(outcome: &StepOutcome) -> Reply {
     previous.map_or(Reply::Null, |value| Reply::Bulk(value.payload.clone()))
 }
 
-/// The bytes of a value from one place to another; below zero they count from its end.
+/// Returns the bytes of `value` from `start` to `end`, inclusive. Negative offsets count from the
+/// end.
 pub(crate) fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let place = |at: i64| match at {
@@ -113,7 +114,8 @@ pub(crate) fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
     }
 }
 
-/// A time of the value, as Redis answers it: -2 without a value, -1 without an expiry.
+/// Returns an expiry time or a time to live as Redis does: -2 if there is no value, -1 if it has no
+/// expiry.
 fn time(outcome: &StepOutcome, unit: Unit, choose: impl Fn(u64, u64) -> u64) -> Reply {
     let Some(value) = &outcome.previous else {
         return Reply::Integer(-2);
@@ -124,7 +126,7 @@ fn time(outcome: &StepOutcome, unit: Unit, choose: impl Fn(u64, u64) -> u64) -> 
     let ms = choose(expires_at, outcome.number.unsigned_abs());
     Reply::count(match unit {
         Unit::Milliseconds => ms,
-        // To the nearest, as in Redis.
+        // Round to the nearest second, as Redis does.
         Unit::Seconds => ms.saturating_add(500) / 1_000,
     })
 }
@@ -140,7 +142,7 @@ fn refused(error: StepError) -> Reply {
     })
 }
 
-/// A step without a condition that answers no payload.
+/// Creates an unconditional step that returns no payload.
 pub(super) fn step(key: Bytes, change: Change) -> Step {
     Step {
         key,
@@ -150,7 +152,7 @@ pub(super) fn step(key: Bytes, change: Change) -> Step {
     }
 }
 
-/// A look at a value.
+/// Creates a step that reads a value.
 pub(super) fn read(key: Bytes) -> Step {
     Step {
         tells_payload: true,
@@ -158,7 +160,8 @@ pub(super) fn read(key: Bytes) -> Step {
     }
 }
 
-/// A call as steps; none if it looks at more than the keys it names.
+/// Converts a call into steps. Returns `None` if the call cannot be expressed as steps on the keys
+/// it names.
 pub(crate) fn steps(call: Call) -> Option<(Vec<Step>, Form)> {
     let all = |keys: Vec<Bytes>, change: &Change| -> Vec<Step> {
         let steps = keys.into_iter().map(|key| step(key, change.clone()));
@@ -219,13 +222,13 @@ pub(crate) fn steps(call: Call) -> Option<(Vec<Step>, Form)> {
     })
 }
 
-/// Stores a value for ever.
+/// Creates a step that stores a value without an expiry.
 pub(super) fn put((key, payload): (Bytes, Bytes)) -> Step {
     let expiry = NextExpiry::Never;
     step(key, Change::Put { payload, expiry })
 }
 
-/// Takes the expiry away from a key that has one.
+/// Creates a step that removes a key's expiry, if it has one.
 pub(super) fn persist(key: Bytes) -> Step {
     let only = ExpiryCondition {
         exists: Some(true),

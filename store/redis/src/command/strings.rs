@@ -1,4 +1,4 @@
-//! Commands for values.
+//! String commands, which read and write values.
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ fn increment(key: Bytes, delta: i64) -> Plan {
     Ok(Action::Call(Call::Increment { key, delta }))
 }
 
-/// Stores the value at a place under the first key.
+/// Plans a write of the argument at index `value` to the key in the first argument.
 fn store(arguments: &Arguments<'_>, value: usize, options: PutOptions, counted: bool) -> Plan {
     Ok(Action::Call(Call::Set {
         key: arguments.key(0)?,
@@ -139,7 +139,7 @@ fn store(arguments: &Arguments<'_>, value: usize, options: PutOptions, counted: 
     }))
 }
 
-/// `SETEX` and `PSETEX`: the time before the value.
+/// Plans `SETEX` and `PSETEX`, whose time to live precedes the value.
 fn set_for(arguments: &Arguments<'_>, unit: Unit) -> Plan {
     let options = PutOptions {
         ttl: Some(time_to_live(arguments, &arguments.words[1], unit)?),
@@ -148,7 +148,7 @@ fn set_for(arguments: &Arguments<'_>, unit: Unit) -> Plan {
     store(arguments, 2, options, false)
 }
 
-/// What stands behind the value in `SET`.
+/// The options that follow the value in `SET`.
 struct SetOptions {
     condition: Condition,
     expiry: NextExpiry,
@@ -156,7 +156,8 @@ struct SetOptions {
 }
 
 impl SetOptions {
-    /// Each thing may be said once. Times are looked at last, as in Redis.
+    /// Parses the options, allowing at most one condition and one expiry. Times are validated last,
+    /// as in Redis.
     fn of(
         arguments: &Arguments<'_>,
         words: &[Bytes],
@@ -191,17 +192,17 @@ impl SetOptions {
     }
 }
 
-/// What a time behind an option is counted in, and from when.
+/// The unit and the origin of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timing {
-    /// From now.
+    /// Relative to now.
     After(Unit),
-    /// From 1970.
+    /// Relative to the Unix epoch.
     At(Unit),
 }
 
 impl Timing {
-    /// The option with this name, in lower case.
+    /// Returns the timing for a lowercase option name, such as `ex`.
     pub(super) fn named(option: &[u8]) -> Option<Timing> {
         match option {
             b"ex" => Some(Timing::After(Unit::Seconds)),
@@ -212,7 +213,7 @@ impl Timing {
         }
     }
 
-    /// The expiry that a word names; at least a millisecond.
+    /// Parses `word` as an expiry. The time must be at least one millisecond.
     pub(super) fn expiry(
         self,
         arguments: &Arguments<'_>,
@@ -228,7 +229,7 @@ impl Timing {
     }
 }
 
-/// A time to live, at least a millisecond.
+/// Parses a time to live, which must be at least one millisecond.
 fn time_to_live(arguments: &Arguments<'_>, word: &[u8], unit: Unit) -> Result<Duration, Reply> {
     match milliseconds(integer(word)?, unit) {
         Some(ms @ 1..) => Ok(Duration::from_millis(ms.unsigned_abs())),
@@ -236,7 +237,7 @@ fn time_to_live(arguments: &Arguments<'_>, word: &[u8], unit: Unit) -> Result<Du
     }
 }
 
-/// Milliseconds in a time, unless it is longer than a store counts.
+/// Converts a time to milliseconds. Returns `None` if it exceeds the maximum that a store supports.
 pub(super) fn milliseconds(time: i64, unit: Unit) -> Option<i64> {
     let ms = match unit {
         Unit::Seconds => time.checked_mul(1_000),

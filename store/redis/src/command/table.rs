@@ -1,31 +1,32 @@
-//! The commands there are.
+//! The table of supported commands.
 
 use super::{Action, Arguments, Reply, Session};
 use super::{commands, connection, expiry, keys, scripting, server, strings, transaction, updates};
 
-/// The name in the figures of a command that does not exist.
+/// The name under which the metrics count unknown commands.
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// One command.
+/// The specification of a command.
 pub(super) struct Spec {
-    /// Its name in lower case.
+    /// The lowercase name.
     pub(super) name: &'static str,
-    /// How many words it has, its name counted; below zero: at least so many.
+    /// The number of words, including the name. A negative arity `-n` means at least `n` words.
     pub(super) arity: i64,
-    /// What Redis says of commands like it.
+    /// The command flags, as Redis defines them.
     pub(super) flags: &'static [&'static str],
-    /// Where its keys are: the first, the last (from the end if below zero), every which. 0: none.
+    /// The key positions: first, last (negative counts from the end) and step. All 0 if there are
+    /// no keys.
     pub(super) keys: (i64, i64, i64),
-    /// Under which heading `redis-cli` lists it.
+    /// The group under which `redis-cli` lists the command.
     pub(super) group: &'static str,
-    /// What it does.
+    /// A one-line description for users.
     pub(super) summary: &'static str,
-    /// Checks its arguments.
+    /// Validates the arguments and returns the action to take.
     pub(super) plan: fn(&Arguments<'_>, &mut Session) -> Result<Action, Reply>,
 }
 
 impl Spec {
-    /// Whether it can have so many words.
+    /// Returns whether `words` is a valid number of words for the command.
     pub(super) fn takes(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         match self.arity {
@@ -35,7 +36,7 @@ impl Spec {
     }
 }
 
-/// The command with this name, in upper or lower case.
+/// Looks up a command by name, ignoring case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
     TABLE
         .iter()
@@ -73,86 +74,86 @@ macro_rules! table {
     };
 }
 
-/// All commands. The frequent ones are found first.
+/// All commands. Frequent ones come first, because lookup is linear.
 pub(super) const TABLE: &[Spec] = table! {
     string {
         "get" 2 READ ONE_KEY strings::get, "Returns the value of a key";
-        "set" -3 WRITE ONE_KEY strings::set, "Stores a value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]";
+        "set" -3 WRITE ONE_KEY strings::set, "Sets the value of a key [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]";
         "mget" -2 READ ALL_KEYS strings::mget, "Returns the values of several keys";
-        "mset" -3 WRITE PAIRS strings::mset, "Stores several values, atomically within a region";
-        "incr" 2 WRITE ONE_KEY strings::incr, "Adds one to a number";
-        "decr" 2 WRITE ONE_KEY strings::decr, "Subtracts one from a number";
-        "incrby" 3 WRITE ONE_KEY strings::incrby, "Adds to a number";
-        "decrby" 3 WRITE ONE_KEY strings::decrby, "Subtracts from a number";
-        "append" 3 WRITE ONE_KEY strings::append, "Adds bytes to the end of a value";
-        "strlen" 2 READ ONE_KEY strings::strlen, "Returns the length of a value";
-        "setnx" 3 WRITE ONE_KEY strings::setnx, "Stores a value if the key does not exist";
-        "setex" 4 WRITE ONE_KEY strings::setex, "Stores a value that lives for some seconds";
-        "psetex" 4 WRITE ONE_KEY strings::psetex, "Stores a value that lives for some milliseconds";
-        "getset" 3 WRITE ONE_KEY updates::getset, "Stores a value and returns the one before";
-        "getdel" 2 WRITE ONE_KEY updates::getdel, "Removes a key and returns its value";
+        "mset" -3 WRITE PAIRS strings::mset, "Sets the values of several keys, atomically within each region";
+        "incr" 2 WRITE ONE_KEY strings::incr, "Increments an integer value by one";
+        "decr" 2 WRITE ONE_KEY strings::decr, "Decrements an integer value by one";
+        "incrby" 3 WRITE ONE_KEY strings::incrby, "Increments an integer value by a given amount";
+        "decrby" 3 WRITE ONE_KEY strings::decrby, "Decrements an integer value by a given amount";
+        "append" 3 WRITE ONE_KEY strings::append, "Appends bytes to a value";
+        "strlen" 2 READ ONE_KEY strings::strlen, "Returns the length of a value in bytes";
+        "setnx" 3 WRITE ONE_KEY strings::setnx, "Sets a value only if the key does not exist";
+        "setex" 4 WRITE ONE_KEY strings::setex, "Sets a value with a time to live in seconds";
+        "psetex" 4 WRITE ONE_KEY strings::psetex, "Sets a value with a time to live in milliseconds";
+        "getset" 3 WRITE ONE_KEY updates::getset, "Sets a value and returns the previous one";
+        "getdel" 2 WRITE ONE_KEY updates::getdel, "Deletes a key and returns its value";
         "getex" -2 WRITE ONE_KEY expiry::getex, "Returns a value and sets its expiry [EX s|PX ms|EXAT s|PXAT ms|PERSIST]";
-        "getrange" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a part of a value";
-        "substr" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a part of a value";
-        "setrange" 4 SLOW_WRITE ONE_KEY updates::setrange, "Writes over a part of a value";
-        "incrbyfloat" 3 WRITE ONE_KEY updates::incrbyfloat, "Adds to a decimal number, exactly to 17 places";
-        "msetnx" -3 SLOW_WRITE PAIRS updates::msetnx, "Stores several values if none of the keys exists";
-        "lcs" -3 SLOW_READ TWO_KEYS updates::lcs, "Returns what two values have in common [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]";
+        "getrange" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a byte range of a value";
+        "substr" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a byte range of a value, like GETRANGE";
+        "setrange" 4 SLOW_WRITE ONE_KEY updates::setrange, "Overwrites part of a value, starting at an offset";
+        "incrbyfloat" 3 WRITE ONE_KEY updates::incrbyfloat, "Increments a decimal value, exact to 17 decimal places";
+        "msetnx" -3 SLOW_WRITE PAIRS updates::msetnx, "Sets several values only if none of the keys exists";
+        "lcs" -3 SLOW_READ TWO_KEYS updates::lcs, "Returns the longest common subsequence of two values [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]";
     }
     generic {
-        "del" -2 REMOVE ALL_KEYS keys::del, "Removes keys and counts those that existed";
-        "unlink" -2 REMOVE ALL_KEYS keys::del, "Removes keys and counts those that existed";
-        "exists" -2 READ ALL_KEYS keys::exists, "Counts the keys that exist";
-        "touch" -2 READ ALL_KEYS keys::exists, "Counts the keys that exist";
-        "expire" -3 REMOVE ONE_KEY expiry::expire, "Sets how many seconds a key lives [NX|XX|GT|LT]";
-        "pexpire" -3 REMOVE ONE_KEY expiry::pexpire, "Sets how many milliseconds a key lives [NX|XX|GT|LT]";
-        "expireat" -3 REMOVE ONE_KEY expiry::expireat, "Sets the second in which a key expires [NX|XX|GT|LT]";
-        "pexpireat" -3 REMOVE ONE_KEY expiry::pexpireat, "Sets the millisecond in which a key expires [NX|XX|GT|LT]";
-        "ttl" 2 READ ONE_KEY expiry::ttl, "Returns how many seconds a key will live";
-        "pttl" 2 READ ONE_KEY expiry::pttl, "Returns how many milliseconds a key will live";
-        "expiretime" 2 READ ONE_KEY expiry::expiretime, "Returns the second in which a key expires";
-        "pexpiretime" 2 READ ONE_KEY expiry::pexpiretime, "Returns the millisecond in which a key expires";
-        "persist" 2 REMOVE ONE_KEY expiry::persist, "Lets a key live for ever";
-        "type" 2 READ ONE_KEY keys::kind, "Returns what kind of value a key has";
-        "scan" -2 SLOW_READ NO_KEY keys::scan, "Returns some keys and where to go on [MATCH pattern] [COUNT n] [TYPE t]";
+        "del" -2 REMOVE ALL_KEYS keys::del, "Deletes keys and returns how many existed";
+        "unlink" -2 REMOVE ALL_KEYS keys::del, "Deletes keys and returns how many existed, like DEL";
+        "exists" -2 READ ALL_KEYS keys::exists, "Returns how many of the given keys exist";
+        "touch" -2 READ ALL_KEYS keys::exists, "Returns how many of the given keys exist, like EXISTS";
+        "expire" -3 REMOVE ONE_KEY expiry::expire, "Sets a key's time to live in seconds [NX|XX|GT|LT]";
+        "pexpire" -3 REMOVE ONE_KEY expiry::pexpire, "Sets a key's time to live in milliseconds [NX|XX|GT|LT]";
+        "expireat" -3 REMOVE ONE_KEY expiry::expireat, "Sets a key's expiry as a Unix time in seconds [NX|XX|GT|LT]";
+        "pexpireat" -3 REMOVE ONE_KEY expiry::pexpireat, "Sets a key's expiry as a Unix time in milliseconds [NX|XX|GT|LT]";
+        "ttl" 2 READ ONE_KEY expiry::ttl, "Returns a key's remaining time to live in seconds";
+        "pttl" 2 READ ONE_KEY expiry::pttl, "Returns a key's remaining time to live in milliseconds";
+        "expiretime" 2 READ ONE_KEY expiry::expiretime, "Returns a key's expiry as a Unix time in seconds";
+        "pexpiretime" 2 READ ONE_KEY expiry::pexpiretime, "Returns a key's expiry as a Unix time in milliseconds";
+        "persist" 2 REMOVE ONE_KEY expiry::persist, "Removes a key's expiry";
+        "type" 2 READ ONE_KEY keys::kind, "Returns the type of a key's value";
+        "scan" -2 SLOW_READ NO_KEY keys::scan, "Returns a page of keys and the next cursor [MATCH pattern] [COUNT n] [TYPE t]";
         "keys" 2 SLOW_READ NO_KEY keys::keys, "Returns all keys that match a pattern";
-        "randomkey" 1 SLOW_READ NO_KEY keys::random_key, "Returns any key";
-        "rename" 3 SLOW_WRITE TWO_KEYS keys::rename, "Gives a value another key";
-        "renamenx" 3 SLOW_WRITE TWO_KEYS keys::renamenx, "Gives a value another key if that does not exist";
-        "copy" -3 SLOW_WRITE TWO_KEYS keys::copy, "Stores a value under another key too [DB 0] [REPLACE]";
-        "object" -2 SLOW_READ SECOND_WORD keys::object, "Tells how Redis would hold a value";
+        "randomkey" 1 SLOW_READ NO_KEY keys::random_key, "Returns a random key";
+        "rename" 3 SLOW_WRITE TWO_KEYS keys::rename, "Renames a key, overwriting the destination";
+        "renamenx" 3 SLOW_WRITE TWO_KEYS keys::renamenx, "Renames a key only if the destination does not exist";
+        "copy" -3 SLOW_WRITE TWO_KEYS keys::copy, "Copies a value to another key [DB 0] [REPLACE]";
+        "object" -2 SLOW_READ SECOND_WORD keys::object, "Reports how Redis would store a value internally";
     }
     connection {
-        "ping" -1 CONNECTION NO_KEY connection::ping, "Answers";
-        "echo" 2 CONNECTION NO_KEY connection::echo, "Answers with what it was given";
-        "hello" -1 CONNECTION NO_KEY connection::hello, "Chooses the version of the protocol";
-        "select" 2 CONNECTION NO_KEY connection::select, "Chooses the database, of which there is one";
-        "auth" -2 CONNECTION NO_KEY connection::auth, "Logs in with a user and its password, or with a token";
-        "acl" -2 CONNECTION NO_KEY connection::acl, "Tells the user of the connection (WHOAMI)";
-        "client" -2 CONNECTION NO_KEY connection::client, "Names the connection, or tells about it";
-        "reset" 1 CONNECTION NO_KEY connection::reset, "Takes back all that was set for the connection";
+        "ping" -1 CONNECTION NO_KEY connection::ping, "Returns PONG, or the given message";
+        "echo" 2 CONNECTION NO_KEY connection::echo, "Returns the given message";
+        "hello" -1 CONNECTION NO_KEY connection::hello, "Selects the protocol version and returns server information";
+        "select" 2 CONNECTION NO_KEY connection::select, "Selects the database; only database 0 exists";
+        "auth" -2 CONNECTION NO_KEY connection::auth, "Authenticates with a user name and password, or with a token";
+        "acl" -2 CONNECTION NO_KEY connection::acl, "Returns the connection's user (WHOAMI only)";
+        "client" -2 CONNECTION NO_KEY connection::client, "Sets the connection's name, or returns information about the connection";
+        "reset" 1 CONNECTION NO_KEY connection::reset, "Resets the connection to its initial state";
         "quit" -1 CONNECTION NO_KEY connection::quit, "Closes the connection";
     }
     transactions {
-        "multi" 1 CONNECTION NO_KEY transaction::multi, "Begins a transaction";
-        "exec" 1 CONNECTION NO_KEY transaction::exec, "Carries the transaction out, as a whole or not at all";
-        "discard" 1 CONNECTION NO_KEY transaction::discard, "Ends a transaction that is not wanted any more";
-        "watch" -2 CONNECTION ALL_KEYS transaction::watch, "Lets the next transaction fail if these keys are other ones by then";
-        "unwatch" 1 CONNECTION NO_KEY transaction::unwatch, "Forgets the watched keys";
+        "multi" 1 CONNECTION NO_KEY transaction::multi, "Starts a transaction";
+        "exec" 1 CONNECTION NO_KEY transaction::exec, "Executes the queued commands atomically";
+        "discard" 1 CONNECTION NO_KEY transaction::discard, "Discards the queued commands and ends the transaction";
+        "watch" -2 CONNECTION ALL_KEYS transaction::watch, "Aborts the next transaction if any of these keys changes";
+        "unwatch" 1 CONNECTION NO_KEY transaction::unwatch, "Stops watching all keys";
     }
     scripting {
-        "eval" -3 SCRIPT NO_KEY scripting::eval, "Carries out one of the scripts by which locks are taken, released and extended";
-        "evalsha" -3 SCRIPT NO_KEY scripting::evalsha, "Carries out such a script by its digest";
-        "script" -2 SCRIPT NO_KEY scripting::script, "Takes such a script, or tells whether it is known";
+        "eval" -3 SCRIPT NO_KEY scripting::eval, "Runs one of the supported scripts that acquire, release or extend a lock";
+        "evalsha" -3 SCRIPT NO_KEY scripting::evalsha, "Runs a supported lock script by its SHA-1 digest";
+        "script" -2 SCRIPT NO_KEY scripting::script, "Loads, checks for or flushes cached lock scripts";
     }
     server {
-        "dbsize" 1 SLOW_READ NO_KEY server::dbsize, "Counts all keys, exactly, region by region";
-        "flushdb" -1 REMOVE NO_KEY keys::flush, "Removes all keys, region by region, if --resp-flush allows it";
-        "flushall" -1 REMOVE NO_KEY keys::flush, "Removes all keys, region by region, if --resp-flush allows it";
-        "memory" -2 SLOW_READ SECOND_WORD keys::memory, "Tells how many bytes a value takes";
-        "time" 1 CONNECTION NO_KEY server::time, "Tells the time of this store";
-        "info" -1 CONNECTION NO_KEY server::info, "Tells about this store";
-        "command" -1 CONNECTION NO_KEY commands::command, "Tells about commands";
-        "config" -2 CONNECTION NO_KEY server::config, "Tells some settings";
+        "dbsize" 1 SLOW_READ NO_KEY server::dbsize, "Returns the exact number of keys, counted region by region";
+        "flushdb" -1 REMOVE NO_KEY keys::flush, "Deletes all keys, region by region, if --resp-flush allows it";
+        "flushall" -1 REMOVE NO_KEY keys::flush, "Deletes all keys, region by region, if --resp-flush allows it";
+        "memory" -2 SLOW_READ SECOND_WORD keys::memory, "Returns the size of a key and its value in bytes (USAGE only)";
+        "time" 1 CONNECTION NO_KEY server::time, "Returns this store's current time";
+        "info" -1 CONNECTION NO_KEY server::info, "Returns information and statistics about this store";
+        "command" -1 CONNECTION NO_KEY commands::command, "Returns information about the supported commands";
+        "config" -2 CONNECTION NO_KEY server::config, "Returns the supported Redis settings (GET only)";
     }
 };

@@ -253,7 +253,7 @@ fn a_session_remembers_what_it_was_told() {
     );
 }
 
-/// The answers to lines of one connection, errors as their texts.
+/// Returns the replies to the lines of one connection, with errors as their messages.
 fn dialogue(lines: &[&str]) -> Vec<String> {
     let mut session = Session::default();
     let answer = |line: &&str| match plan(&words(line), &mut session).1 {
@@ -295,7 +295,7 @@ fn a_transaction_is_queued_and_spoilt_by_a_mistake() {
         ]),
         [
             "OK",
-            "ERR 'dbsize' cannot be part of a transaction, which is not carried out",
+            "ERR 'dbsize' cannot be part of a transaction, which is now aborted",
             aborted,
             "OK",
             "ERR unknown command 'NOSUCH', with args beginning with: ",
@@ -452,7 +452,7 @@ fn every_command_takes_what_its_arity_says() {
         assert_eq!(spec.name, spec.name.to_ascii_lowercase());
         let least = usize::try_from(spec.arity.unsigned_abs()).expect("small");
         let line = [vec![spec.name], vec!["1"; least - 1]].concat().join(" ");
-        // Whatever the answer is, it is no panic.
+        // Any reply is acceptable, as long as planning does not panic.
         let (name, _) = plan(&words(&line), &mut Session::default());
         assert_eq!(name, spec.name);
         if least > 1 {

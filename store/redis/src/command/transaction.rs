@@ -1,7 +1,8 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
 //!
-//! What is sent behind `MULTI` is planned at once and kept as steps ([`Queue`]); `EXEC` hands them over as
-//! one call. A command that cannot be part of a transaction spoils it: `EXEC` then does nothing.
+//! Commands after `MULTI` are planned immediately and queued as steps ([`Queue`]), which `EXEC`
+//! submits as one call. A command that is not allowed in a transaction marks it as failed, and
+//! `EXEC` then executes nothing.
 
 use std::sync::Arc;
 
@@ -17,47 +18,47 @@ use crate::splitter::ARGUMENT_COST_BYTES;
 
 type Plan = Result<Action, Reply>;
 
-/// Commands that are carried out inside a transaction rather than being part of it.
+/// The commands that run immediately inside a transaction instead of being queued.
 pub(super) const IMMEDIATE: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
 
-/// Commands about the connection that only answer, and so may be part of a transaction.
+/// The connection commands that have no side effects and may therefore be queued.
 const HARMLESS: [&str; 2] = ["ping", "echo"];
 
-/// The commands of a transaction that is not complete.
+/// The queued commands of an open transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Queue {
-    /// In order.
+    /// The commands, in the order received.
     pub(crate) commands: Vec<Queued>,
-    /// Whether one was refused.
+    /// Whether a command was rejected, which makes `EXEC` fail.
     is_spoilt: bool,
-    /// What the commands take in memory.
+    /// Memory used by the commands.
     bytes: usize,
-    /// Steps of all commands.
+    /// Total number of steps.
     steps: usize,
 }
 
-/// One command.
+/// A queued command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Queued {
-    /// Its answer is known.
+    /// A command whose reply is already known.
     Answer(Reply),
-    /// It takes steps.
+    /// A command that executes steps.
     Steps {
-        /// Which.
         steps: Vec<Step>,
-        /// How they are answered.
+        /// The form of the reply.
         form: Form,
     },
 }
 
-/// Keys as they were when they were watched. Shared by the connection and the calls under way.
+/// The values of keys at the time they were watched. Shared by the connection and its in-flight
+/// calls.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watched(pub(crate) Arc<Mutex<Seen>>);
 
-/// See [`Watched`].
+/// The state behind [`Watched`].
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// What the keys were.
+    /// The watched keys and their values.
     pub(crate) expected: Vec<Expected>,
     /// Whether a key could not be read.
     pub(crate) is_incomplete: bool,
@@ -72,17 +73,17 @@ impl PartialEq for Watched {
 impl Eq for Watched {}
 
 impl Queue {
-    /// What it takes in memory.
+    /// Returns the memory used by the queued commands.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The keys of its steps.
+    /// Returns the keys of all queued steps.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.steps().flat_map(Step::keys)
     }
 
-    /// The steps of all its commands.
+    /// Returns the steps of all queued commands.
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.commands.iter().flat_map(|command| match command {
             Queued::Answer(_) => &[][..],
@@ -90,7 +91,7 @@ impl Queue {
         })
     }
 
-    /// It will not be carried out, so nothing of it is kept.
+    /// Marks the transaction as failed and drops its commands, which will never run.
     pub(super) fn spoil(&mut self) {
         *self = Queue {
             is_spoilt: true,
@@ -99,12 +100,12 @@ impl Queue {
     }
 }
 
-/// Makes a command part of the transaction.
+/// Adds a command to the open transaction.
 pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let may_be_part =
         matches!(spec.group, "string" | "generic" | "scripting") || HARMLESS.contains(&spec.name);
     let planned = match spec.name {
-        // `EXEC` has looked at the watched keys by then.
+        // A queued `UNWATCH` has no effect: `EXEC` checks the watched keys before it would run.
         "unwatch" => Some(Ok(Action::Answer(Reply::Simple("OK")))),
         _ => may_be_part.then(|| (spec.plan)(arguments, session)),
     };
@@ -118,7 +119,7 @@ pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Sessio
     let Some(queued) = queued else {
         session.spoil();
         let name = spec.name;
-        let told = format!("'{name}' cannot be part of a transaction, which is not carried out");
+        let told = format!("'{name}' cannot be part of a transaction, which is now aborted");
         return Err(Reply::error(told));
     };
     let size = arguments
@@ -134,7 +135,7 @@ pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Sessio
     if queue.bytes > COMMAND_BYTES_MAX || queue.steps > TRANSACTION_STEPS_MAX {
         session.spoil();
         return Err(Reply::error(format!(
-            "the transaction is too long and is not carried out: it may take {COMMAND_BYTES_MAX} \
+            "the transaction is too long and is aborted: the limits are {COMMAND_BYTES_MAX} \
              bytes and {TRANSACTION_STEPS_MAX} steps"
         )));
     }
@@ -166,7 +167,7 @@ pub(super) fn exec(_: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Call(Call::Execute { queue, watched }))
 }
 
-/// An `EXEC` that is refused ends the transaction.
+/// Discards the transaction after a rejected `EXEC`, and returns the `EXECABORT` error.
 pub(super) fn abort(session: &mut Session, refusal: Reply) -> Reply {
     (session.queue, session.watched) = (None, None);
     match refusal {

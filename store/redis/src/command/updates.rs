@@ -1,4 +1,4 @@
-//! Commands that answer or change a part of a value.
+//! Commands that read or modify part of a value, and other compound string commands.
 
 use bytes::Bytes;
 use tinykv_command::transaction::{Change, Expected, NextExpiry, Step, Transaction};
@@ -93,7 +93,7 @@ pub(super) fn lcs(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::CommonSubsequence { keys, wanted }))
 }
 
-/// A change that answers the value from before it.
+/// Plans a change that returns the previous value.
 fn previous(arguments: &Arguments<'_>, change: Change) -> Plan {
     let step = Step {
         tells_payload: true,

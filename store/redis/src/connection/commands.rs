@@ -1,4 +1,4 @@
-//! From the bytes of a connection to its pipeline: each command is split off, authorized and planned.
+//! Feeds a connection's input into its pipeline: parses, authorizes and plans each command.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -11,19 +11,20 @@ use crate::command::{self, Action, Call};
 use crate::reply::Reply;
 use crate::splitter::ARGUMENT_COST_BYTES;
 
-/// Commands that need no identity.
+/// The commands allowed before authentication.
 const FOR_STRANGERS: [&str; 2] = ["quit", "reset"];
 
-/// A command that waits for the check of its secret.
+/// A login command whose secret is being verified.
 pub(super) struct PendingLogin {
     words: Vec<Bytes>,
-    /// The bytes that came behind it.
+    /// The input that followed the command.
     rest: Vec<u8>,
 }
 
 impl Connection<'_> {
     pub(super) fn on_read(&mut self, input: &[u8]) {
-        // A login may have commands behind it, so only earlier reads count.
+        // Only earlier reads count toward the limit, because this one may contain a login followed
+        // by commands.
         let before = self.stranger_bytes;
         self.stranger_bytes = before.map(|bytes| bytes + input.len());
         match before {
@@ -35,7 +36,8 @@ impl Connection<'_> {
         }
     }
 
-    /// The check of the pending login, whose outcome goes to [`Connection::on_login`].
+    /// Returns a future that verifies the pending login, if any. Pass its result to
+    /// [`Connection::on_login`].
     pub(super) fn check_login(&self) -> Option<BoxFuture<'static, Result<Session, Denial>>> {
         let login = access::claim(&self.login.as_ref()?.words).and_then(access::login);
         let certified = self.certified.clone();
@@ -58,7 +60,7 @@ impl Connection<'_> {
     fn take(&mut self, mut input: &[u8]) {
         while self.reading && self.login.is_none() {
             match self.splitter.next(&mut input) {
-                // A transaction refuses a login.
+                // A login inside a transaction falls through to the next arm and is rejected.
                 Ok(Some(words))
                     if self.session.queue.is_none() && access::claim(&words).is_some() =>
                 {

@@ -1,8 +1,9 @@
-//! Keeps reading from a client that does not read its answers yet.
+//! Keeps reading from a client that is not reading its replies yet.
 //!
-//! Such a client may be blocked in the write of a long pipeline. If the store stopped reading too, both would wait
-//! for ever. So its bytes are kept as they came, and become commands when the answers leave again. Bytes that
-//! cannot be kept or used any more are read and dropped, so that the client gets to its answers.
+//! Such a client may be blocked while writing a long pipeline. If the store stopped reading too,
+//! the two would deadlock. The store therefore buffers the raw bytes and parses them once replies
+//! can be written again. Bytes that can no longer be buffered or used are read and discarded, so
+//! that the client can finish writing and read its replies.
 
 use std::collections::VecDeque;
 
@@ -12,29 +13,31 @@ use super::{Connection, READ_BYTES};
 use crate::limits::{READ_AHEAD_AFTER, READ_AHEAD_BYTES_MAX, ROOM_WAIT_MAX};
 use crate::reply::Reply;
 
-/// The use of the bytes that are read next.
+/// The handling of the next bytes read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// They become commands.
+    /// The bytes are parsed as commands.
     Commands,
-    /// They are kept.
+    /// The bytes are buffered.
     Ahead,
-    /// They are dropped, and end the connection with an error unless it is ending already.
+    /// The bytes are discarded, and the connection is closed with an error unless it is already
+    /// closing.
     Dropped,
 }
 
-/// Bytes that were read and are no commands yet.
+/// Input that has been read but not parsed yet.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     chunks: VecDeque<Vec<u8>>,
     /// Whether the client has sent its last byte.
     is_ended: bool,
-    /// Since when answers wait, none was written and no command could be read.
+    /// The start of the current stall, during which replies are pending but none is written and no
+    /// command can be read.
     pub(super) blocked_since: Option<Instant>,
 }
 
 impl ReadAhead {
-    /// Returns the memory that it holds.
+    /// Returns the memory used by the buffer.
     pub(super) fn bytes(&self) -> usize {
         self.chunks.len() * READ_BYTES
     }
@@ -54,7 +57,8 @@ impl ReadAhead {
 }
 
 impl Connection<'_> {
-    /// Returns whether and why the socket is read now, and when to decide that again if nothing happens.
+    /// Decides whether to read the socket now and how to handle the bytes. Also returns the time at
+    /// which to decide again if nothing happens.
     pub(super) fn next_input(&mut self) -> (Option<Input>, Option<Instant>) {
         if self.ahead.chunks.is_empty() && self.takes_more() && self.has_room() {
             self.ahead.blocked_since = None;
@@ -81,7 +85,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Takes the bytes of one read; none mean that the client has sent all.
+    /// Handles the bytes of one read. An empty slice means the end of the input.
     pub(super) fn on_input(&mut self, input: Input, bytes: &[u8]) {
         match input {
             _ if bytes.is_empty() => self.ahead.is_ended = true,
@@ -95,7 +99,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Makes commands of the bytes that were read ahead, as far as there is room.
+    /// Parses buffered input into commands, as far as the limits allow.
     pub(super) fn catch_up(&mut self) {
         while self.takes_more()
             && let Some(chunk) = self.ahead.chunks.pop_front()

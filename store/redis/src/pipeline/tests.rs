@@ -30,7 +30,7 @@ fn pipeline(calls: Vec<Call>) -> Pipeline {
     pipeline
 }
 
-/// Begins all that may begin; returns their numbers.
+/// Starts all calls that are ready and returns their numbers.
 fn begin_all(pipeline: &mut Pipeline) -> Vec<u64> {
     std::iter::from_fn(|| pipeline.begin().map(|(number, _)| number.0)).collect()
 }
@@ -152,7 +152,7 @@ fn the_first_may_begin_when_nothing_else_does() {
     assert_eq!(pipeline.begin_first().map(|(number, _)| number.0), Some(1));
 }
 
-/// What a command does to a store, told as numbers: the version of each key it read or wrote.
+/// Applies a call to a model store and returns the version of each key it read or wrote.
 fn carry_out(store: &mut BTreeMap<Bytes, i64>, call: &Call) -> Reply {
     match call.access() {
         Access::Read(keys) => {
@@ -195,7 +195,7 @@ proptest! {
         let expected: Vec<Reply> = calls.iter().map(|call| carry_out(&mut alone, call)).collect();
         let mut pipeline = pipeline(calls);
         let mut store = BTreeMap::new();
-        // A call takes effect at a random moment between its begin and its end.
+        // A call takes effect at a random point between its start and its end.
         let mut begun: Vec<(Number, Call)> = Vec::new();
         let mut effective: Vec<(Number, Reply)> = Vec::new();
         let mut answered = Vec::new();

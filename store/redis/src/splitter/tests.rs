@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Everything that comes out when bytes arrive in these pieces: commands, then perhaps an error.
+/// Feeds `pieces` to a splitter and returns the commands, and the error if there is one.
 fn split<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<Vec<Bytes>>, Option<ProtocolError>) {
@@ -20,7 +20,7 @@ fn split<'a>(
             }
         }
         assert!(input.is_empty(), "all of it is taken");
-        // Twice for growing buffers, and the list of arguments.
+        // Allow twice the input for buffer growth, plus the argument list.
         let bound = 2 * arrived + ARGUMENTS_AT_FIRST * size_of::<Bytes>() + 16 * arrived;
         assert!(splitter.held() <= bound, "{} held", splitter.held());
     }
@@ -139,7 +139,7 @@ fn an_announced_length_takes_no_memory() {
     assert!(splitter.held() < 1024, "{} held", splitter.held());
 }
 
-/// Bytes that come close to the protocol.
+/// Generates input that is close to valid protocol.
 fn nearly() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         Just(b"*".to_vec()),
@@ -159,7 +159,7 @@ fn nearly() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(piece, 0..24).prop_map(|pieces| pieces.concat())
 }
 
-/// Cuts bytes at positions.
+/// Splits `bytes` at the given positions.
 fn cut(bytes: &[u8], mut positions: Vec<usize>) -> Vec<&[u8]> {
     positions.retain(|position| *position <= bytes.len());
     positions.sort_unstable();
