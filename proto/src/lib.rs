@@ -1,27 +1,26 @@
 //! The messages and services on TinyKV's wire, compiled from the .proto files of this crate.
 //!
-//! The compiled code is kept in `src/generated`: a build of TinyKV then takes no compiler of .proto
-//! files and its dependencies. After a change of a .proto file,
-//! `cargo test -p tinykv-proto-generator` rewrites it.
+//! The generated code is checked in under `src/generated`, so building TinyKV needs no protobuf
+//! compiler or its dependencies. After changing a .proto file, run
+//! `cargo test -p tinykv-proto-generator` to regenerate it.
 //!
-//! Seven packages are TiKV's, so that the clients people already have work: [`metapb`],
-//! [`errorpb`], [`eraftpb`], [`pdpb`], [`keyspacepb`], [`kvrpcpb`] and [`tikvpb`], each with only
-//! the messages and fields that are served. [`etcdserverpb`] is the one call of etcd that some of them make. Five
-//! are ours, for what TiKV's protocol cannot say:
-//! [`peer`] (Raft messages and snapshots between processes), [`placement`] (operators ask the
-//! placement driver), [`store`] (calls of our own on a store), [`security`] (users and certificates) and
-//! [`check`] (whether replicas hold the
-//! same).
+//! Seven packages are TiKV's, so that existing clients work: [`metapb`], [`errorpb`], [`eraftpb`],
+//! [`pdpb`], [`keyspacepb`], [`kvrpcpb`] and [`tikvpb`]. Each has only the messages and fields that
+//! TinyKV serves. [`etcdserverpb`] has the one etcd call that some of those clients make. TinyKV's
+//! own packages cover what TiKV's protocol lacks: [`peer`] (Raft messages and snapshots between
+//! processes), [`placement`] (administration of the placement driver), [`store`] (additional store
+//! calls), [`security`] (users and certificates), [`check`] (replica consistency checks), `backup`
+//! (backups and clones) and `explain` (diagnostics).
 //!
-//! Rules that keep old and new processes talking:
+//! These rules keep old and new processes compatible:
 //!
-//! * A field number is never used again for something else.
-//! * A field of ours in a message of TiKV's has a number from 1000 on.
-//! * A method that a server does not implement answers `UNIMPLEMENTED`.
+//! * A field number is never reused.
+//! * TinyKV's own fields in TiKV's messages are numbered 1000 or higher.
+//! * A method that a server does not implement returns `UNIMPLEMENTED`.
 //!
-//! Every `bytes` field is a [`bytes::Bytes`], which shares the buffer the message was decoded
-//! from: copy what outlives the request. These types stop at the edge modules of a crate; no core
-//! knows them.
+//! Every `bytes` field is a [`bytes::Bytes`], which shares the buffer that the message was decoded
+//! from, so copy any data that outlives the request. These types are confined to a crate's edge
+//! modules; no core uses them.
 
 mod unary;
 
@@ -36,7 +35,7 @@ mod generated {
     include!("generated/packages.rs");
 }
 
-/// Metadata key in which a client of ours tells placement how it reads keys and bounds: as
+/// The metadata key with which TinyKV's client declares its format of keys and bounds to placement:
 /// [`ASKER_RAW`] or [`ASKER_ENCODED`]. Other clients do not send it.
 pub const ASKER_METADATA: &str = "tinykv-asker";
 
@@ -46,8 +45,8 @@ pub const ASKER_RAW: &str = "raw";
 /// Value of [`ASKER_METADATA`]: keys and bounds are memcomparable encodings.
 pub const ASKER_ENCODED: &str = "encoded";
 
-/// Message of the status `UNAVAILABLE` with which a process refuses a request, unread, because all its
-/// connections for clients are taken.
+/// The message of the `UNAVAILABLE` status with which a process rejects a request without reading
+/// it, because it has reached its limit of client connections.
 pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
 
 pub use generated::tinykv::{backup, check, explain, peer, placement, security, store};

@@ -2,9 +2,9 @@
 //!
 //! tonic's client and server are generic over the messages of a call, so its framing, compression
 //! and status handling are compiled again for each of about a hundred methods, in every crate that
-//! calls or serves one. The generated code calls [`call`] and [`serve`] instead. They hand tonic a
-//! boxed message to encode and take undecoded bytes from it, so only the encoding and decoding of
-//! the message itself is compiled per method. Neither direction copies a message once more.
+//! calls or serves one. The generated code calls [`call`] and [`serve`] instead. They pass tonic a
+//! boxed message to encode and receive undecoded bytes from it, so only the encoding and decoding
+//! of the message itself is compiled per method. Neither direction adds a copy.
 
 use std::pin::Pin;
 

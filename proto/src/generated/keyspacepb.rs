@@ -2,19 +2,19 @@
 /// A keyspace.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyspaceMeta {
-    /// Three bytes of it stand in every key; DEFAULT is 0.
+    /// The keyspace ID. Every key's prefix contains it as three bytes; `DEFAULT` has ID 0.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// Its name.
+    /// The keyspace's name.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Where it is in its life.
+    /// The lifecycle state.
     #[prost(enumeration = "KeyspaceState", tag = "3")]
     pub state: i32,
-    /// When it was made, seconds since the Unix epoch.
+    /// Creation time, in seconds since the Unix epoch.
     #[prost(int64, tag = "4")]
     pub created_at: i64,
-    /// When its state last changed, seconds since the Unix epoch.
+    /// Time of the last state change, in seconds since the Unix epoch.
     #[prost(int64, tag = "5")]
     pub state_changed_at: i64,
     /// Settings.
@@ -24,27 +24,27 @@ pub struct KeyspaceMeta {
         ::prost::alloc::string::String,
     >,
 }
-/// Asks for a keyspace.
+/// Requests a keyspace by name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoadKeyspaceRequest {
     /// Always present.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::pdpb::RequestHeader>,
-    /// Its name.
+    /// The keyspace's name.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
 }
-/// A keyspace.
+/// The requested keyspace.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoadKeyspaceResponse {
     /// Always present.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::pdpb::ResponseHeader>,
-    /// Absent if there is none of that name.
+    /// Absent if no keyspace has that name.
     #[prost(message, optional, tag = "2")]
     pub keyspace: ::core::option::Option<KeyspaceMeta>,
 }
-/// Where a keyspace is in its life.
+/// The lifecycle state of a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum KeyspaceState {
@@ -54,7 +54,7 @@ pub enum KeyspaceState {
     Disabled = 1,
     /// Read only.
     Archived = 2,
-    /// Gone.
+    /// Removed.
     Tombstone = 3,
 }
 impl KeyspaceState {
@@ -173,7 +173,7 @@ pub mod keyspace_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// A keyspace by its name.
+        /// Looks up a keyspace by name.
         pub async fn load_keyspace(
             &mut self,
             request: impl tonic::IntoRequest<super::LoadKeyspaceRequest>,
@@ -213,7 +213,7 @@ pub mod keyspace_server {
     /// Generated trait containing gRPC methods that should be implemented for use with KeyspaceServer.
     #[async_trait]
     pub trait Keyspace: std::marker::Send + std::marker::Sync + 'static {
-        /// A keyspace by its name.
+        /// Looks up a keyspace by name.
         async fn load_keyspace(
             &self,
             request: tonic::Request<super::LoadKeyspaceRequest>,

@@ -5,7 +5,7 @@ pub struct BatchCommandsRequest {
     /// The calls.
     #[prost(message, repeated, tag = "1")]
     pub requests: ::prost::alloc::vec::Vec<batch_commands_request::Request>,
-    /// Their ids, parallel to `requests`, chosen by the client.
+    /// The request IDs, parallel to `requests` and chosen by the client.
     #[prost(uint64, repeated, tag = "2")]
     pub request_ids: ::prost::alloc::vec::Vec<u64>,
 }
@@ -14,7 +14,7 @@ pub mod batch_commands_request {
     /// One call.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Request {
-        /// Which call.
+        /// The request, by type of call.
         #[prost(
             oneof = "request::Cmd",
             tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255"
@@ -23,113 +23,113 @@ pub mod batch_commands_request {
     }
     /// Nested message and enum types in `Request`.
     pub mod request {
-        /// Which call.
+        /// The request, by type of call.
         #[derive(Clone, PartialEq, ::prost::Oneof)]
         pub enum Cmd {
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "1")]
             Get(super::super::super::kvrpcpb::GetRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "2")]
             Scan(super::super::super::kvrpcpb::ScanRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "3")]
             Prewrite(super::super::super::kvrpcpb::PrewriteRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "4")]
             Commit(super::super::super::kvrpcpb::CommitRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "5")]
             Import(super::super::UnservedRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "6")]
             Cleanup(super::super::super::kvrpcpb::CleanupRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "7")]
             BatchGet(super::super::super::kvrpcpb::BatchGetRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "8")]
             BatchRollback(super::super::super::kvrpcpb::BatchRollbackRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "9")]
             ScanLock(super::super::super::kvrpcpb::ScanLockRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "10")]
             ResolveLock(super::super::super::kvrpcpb::ResolveLockRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "11")]
             Gc(super::super::UnservedRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "12")]
             DeleteRange(super::super::super::kvrpcpb::DeleteRangeRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "13")]
             RawGet(super::super::super::kvrpcpb::RawGetRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "14")]
             RawBatchGet(super::super::super::kvrpcpb::RawBatchGetRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "15")]
             RawPut(super::super::super::kvrpcpb::RawPutRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "16")]
             RawBatchPut(super::super::super::kvrpcpb::RawBatchPutRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "17")]
             RawDelete(super::super::super::kvrpcpb::RawDeleteRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "18")]
             RawBatchDelete(super::super::super::kvrpcpb::RawBatchDeleteRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "19")]
             RawScan(super::super::super::kvrpcpb::RawScanRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "20")]
             RawDeleteRange(super::super::super::kvrpcpb::RawDeleteRangeRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "21")]
             RawBatchScan(super::super::super::kvrpcpb::RawBatchScanRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "22")]
             Coprocessor(super::super::UnservedRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "23")]
             PessimisticLock(super::super::super::kvrpcpb::PessimisticLockRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "24")]
             PessimisticRollback(
                 super::super::super::kvrpcpb::PessimisticRollbackRequest,
             ),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "25")]
             CheckTxnStatus(super::super::super::kvrpcpb::CheckTxnStatusRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "26")]
             TxnHeartBeat(super::super::super::kvrpcpb::TxnHeartBeatRequest),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "33")]
             CheckSecondaryLocks(
                 super::super::super::kvrpcpb::CheckSecondaryLocksRequest,
             ),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "34")]
             RawCoprocessor(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "35")]
             FlashbackToVersion(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "36")]
             PrepareFlashbackToVersion(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "37")]
             Flush(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "38")]
             BufferBatchGet(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "39")]
             GetHealthFeedback(super::super::UnservedRequest),
-            /// Not served yet.
+            /// Not supported.
             #[prost(message, tag = "40")]
             BroadcastTxnStatus(super::super::UnservedRequest),
             /// Does nothing.
@@ -138,25 +138,25 @@ pub mod batch_commands_request {
         }
     }
 }
-/// Several answers.
+/// Several responses.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchCommandsResponse {
-    /// The answers, in any order and grouping.
+    /// The responses, in any order and grouping.
     #[prost(message, repeated, tag = "1")]
     pub responses: ::prost::alloc::vec::Vec<batch_commands_response::Response>,
     /// The ids of their requests, parallel to `responses`.
     #[prost(uint64, repeated, tag = "2")]
     pub request_ids: ::prost::alloc::vec::Vec<u64>,
-    /// How busy the store is; 0 if not told.
+    /// The store's load; 0 if unreported.
     #[prost(uint64, tag = "3")]
     pub transport_layer_load: u64,
 }
 /// Nested message and enum types in `BatchCommandsResponse`.
 pub mod batch_commands_response {
-    /// One answer, of the same number as its request.
+    /// One response. It uses the same field number as its request.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Response {
-        /// Which call it answers.
+        /// The response, by type of call.
         #[prost(
             oneof = "response::Cmd",
             tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255"
@@ -165,169 +165,170 @@ pub mod batch_commands_response {
     }
     /// Nested message and enum types in `Response`.
     pub mod response {
-        /// Which call it answers.
+        /// The response, by type of call.
         #[derive(Clone, PartialEq, ::prost::Oneof)]
         pub enum Cmd {
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "1")]
             Get(super::super::super::kvrpcpb::GetResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "2")]
             Scan(super::super::super::kvrpcpb::ScanResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "3")]
             Prewrite(super::super::super::kvrpcpb::PrewriteResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "4")]
             Commit(super::super::super::kvrpcpb::CommitResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "5")]
             Import(super::super::UnservedTextResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "6")]
             Cleanup(super::super::super::kvrpcpb::CleanupResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "7")]
             BatchGet(super::super::super::kvrpcpb::BatchGetResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "8")]
             BatchRollback(super::super::super::kvrpcpb::BatchRollbackResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "9")]
             ScanLock(super::super::super::kvrpcpb::ScanLockResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "10")]
             ResolveLock(super::super::super::kvrpcpb::ResolveLockResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "11")]
             Gc(super::super::UnservedResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "12")]
             DeleteRange(super::super::super::kvrpcpb::DeleteRangeResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "13")]
             RawGet(super::super::super::kvrpcpb::RawGetResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "14")]
             RawBatchGet(super::super::super::kvrpcpb::RawBatchGetResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "15")]
             RawPut(super::super::super::kvrpcpb::RawPutResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "16")]
             RawBatchPut(super::super::super::kvrpcpb::RawBatchPutResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "17")]
             RawDelete(super::super::super::kvrpcpb::RawDeleteResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "18")]
             RawBatchDelete(super::super::super::kvrpcpb::RawBatchDeleteResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "19")]
             RawScan(super::super::super::kvrpcpb::RawScanResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "20")]
             RawDeleteRange(super::super::super::kvrpcpb::RawDeleteRangeResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "21")]
             RawBatchScan(super::super::super::kvrpcpb::RawBatchScanResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "22")]
             Coprocessor(super::super::UnservedCoprocessorResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "23")]
             PessimisticLock(super::super::super::kvrpcpb::PessimisticLockResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "24")]
             PessimisticRollback(
                 super::super::super::kvrpcpb::PessimisticRollbackResponse,
             ),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "25")]
             CheckTxnStatus(super::super::super::kvrpcpb::CheckTxnStatusResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "26")]
             TxnHeartBeat(super::super::super::kvrpcpb::TxnHeartBeatResponse),
-            /// See the call of that name.
+            /// See the corresponding RPC.
             #[prost(message, tag = "33")]
             CheckSecondaryLocks(
                 super::super::super::kvrpcpb::CheckSecondaryLocksResponse,
             ),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "34")]
             RawCoprocessor(super::super::UnservedTextResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "35")]
             FlashbackToVersion(super::super::UnservedTextResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "36")]
             PrepareFlashbackToVersion(super::super::UnservedTextResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "37")]
             Flush(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "38")]
             BufferBatchGet(super::super::UnservedPairsResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "39")]
             GetHealthFeedback(super::super::UnservedResponse),
-            /// Tells that it is not served.
+            /// Reports that the call is unsupported.
             #[prost(message, tag = "40")]
             BroadcastTxnStatus(super::super::UnservedResponse),
-            /// Answers a call that does nothing.
+            /// The response to a no-op call.
             #[prost(message, tag = "255")]
             Empty(super::super::BatchCommandsEmptyResponse),
         }
     }
 }
-/// A call that is known by its number and not served; what it asks is not looked at.
+/// An unsupported call, recognized by its field number. Its contents are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnservedRequest {}
-/// Answers one whose response has its errors here.
+/// The response to an unsupported call whose response type has these error fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnservedResponse {
-    /// That it is not served, where there is no other field for it: clients take it for an error that passes.
+    /// Reports that the call is unsupported, if the response type has no other error field. Clients
+    /// treat this error as transient.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::errorpb::Error>,
-    /// That it is not served.
+    /// Reports that the call is unsupported.
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<super::kvrpcpb::KeyError>,
 }
-/// Answers one whose response is a list of pairs.
+/// The response to an unsupported call whose response type is a list of pairs.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnservedPairsResponse {
-    /// One pair that says that it is not served.
+    /// A single pair whose error reports that the call is unsupported.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<super::kvrpcpb::KvPair>,
 }
-/// Answers one whose response has a text for errors.
+/// The response to an unsupported call whose response type has an error string in field 2.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnservedTextResponse {
-    /// That it is not served.
+    /// Reports that the call is unsupported.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
 }
-/// Answers one whose response has a text for errors elsewhere.
+/// The response to an unsupported call whose response type has an error string in field 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnservedCoprocessorResponse {
-    /// That it is not served.
+    /// Reports that the call is unsupported.
     #[prost(string, tag = "4")]
     pub other_error: ::prost::alloc::string::String,
 }
 /// Does nothing, after a delay.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BatchCommandsEmptyRequest {
-    /// Comes back in the answer.
+    /// Echoed in the response.
     #[prost(uint64, tag = "1")]
     pub test_id: u64,
-    /// Milliseconds.
+    /// The delay, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub delay_time: u64,
 }
-/// Answers a call that does nothing.
+/// The response to a no-op call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BatchCommandsEmptyResponse {
-    /// From the request.
+    /// Copied from the request.
     #[prost(uint64, tag = "1")]
     pub test_id: u64,
 }
@@ -342,7 +343,7 @@ pub mod tikv_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// A store.
+    /// A store's key-value service.
     #[derive(Debug, Clone)]
     pub struct TikvClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -467,7 +468,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScan"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Locks keys with their new values: the first half of a commit.
+        /// Locks keys with their new values: the first phase of a commit.
         pub async fn kv_prewrite(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::PrewriteRequest>,
@@ -558,7 +559,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KvBatchRollback"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Prolongs the life of a transaction.
+        /// Extends the TTL of a transaction.
         pub async fn kv_txn_heart_beat(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::TxnHeartBeatRequest>,
@@ -583,7 +584,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KvTxnHeartBeat"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Asks what became of a transaction.
+        /// Checks a transaction's status.
         pub async fn kv_check_txn_status(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -610,7 +611,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckTxnStatus"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// The same as older clients ask it.
+        /// Legacy form of `KvCheckTxnStatus`.
         pub async fn kv_cleanup(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::CleanupRequest>,
@@ -632,7 +633,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvCleanup"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Asks for the locks of an asynchronous commit.
+        /// Checks the secondary locks of an async commit.
         pub async fn kv_check_secondary_locks(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -659,7 +660,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckSecondaryLocks"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Reserves keys for a pessimistic transaction.
+        /// Acquires pessimistic locks on keys.
         pub async fn kv_pessimistic_lock(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -686,7 +687,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KvPessimisticLock"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Gives them back.
+        /// Releases pessimistic locks.
         pub async fn kv_pessimistic_rollback(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -713,7 +714,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "KVPessimisticRollback"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Looks for locks.
+        /// Scans a range for locks.
         pub async fn kv_scan_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::ScanLockRequest>,
@@ -735,7 +736,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScanLock"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Carries out what became of transactions.
+        /// Commits or rolls back the locks of finished transactions.
         pub async fn kv_resolve_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::ResolveLockRequest>,
@@ -1018,7 +1019,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawBatchScan"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// When a key expires.
+        /// Returns a key's remaining time to live.
         pub async fn raw_get_key_ttl(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::RawGetKeyTtlRequest>,
@@ -1040,7 +1041,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawGetKeyTTL"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Replaces a value if it is what the asker believes it to be.
+        /// Replaces a value if it equals the expected value.
         pub async fn raw_compare_and_swap(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::RawCasRequest>,
@@ -1065,7 +1066,7 @@ pub mod tikv_client {
                 .insert(GrpcMethod::new("tikvpb.Tikv", "RawCompareAndSwap"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// A checksum over ranges.
+        /// Computes a checksum over ranges.
         pub async fn raw_checksum(
             &mut self,
             request: impl tonic::IntoRequest<super::super::kvrpcpb::RawChecksumRequest>,
@@ -1109,7 +1110,7 @@ pub mod tikv_client {
             req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "SplitRegion"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Many calls on one stream; every request id is answered, in any order.
+        /// Multiplexes many calls on one stream. Every request ID gets a response, in any order.
         pub async fn batch_commands(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -1170,7 +1171,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Locks keys with their new values: the first half of a commit.
+        /// Locks keys with their new values: the first phase of a commit.
         async fn kv_prewrite(
             &self,
             request: tonic::Request<super::super::kvrpcpb::PrewriteRequest>,
@@ -1210,7 +1211,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Prolongs the life of a transaction.
+        /// Extends the TTL of a transaction.
         async fn kv_txn_heart_beat(
             &self,
             request: tonic::Request<super::super::kvrpcpb::TxnHeartBeatRequest>,
@@ -1220,7 +1221,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Asks what became of a transaction.
+        /// Checks a transaction's status.
         async fn kv_check_txn_status(
             &self,
             request: tonic::Request<super::super::kvrpcpb::CheckTxnStatusRequest>,
@@ -1230,7 +1231,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// The same as older clients ask it.
+        /// Legacy form of `KvCheckTxnStatus`.
         async fn kv_cleanup(
             &self,
             request: tonic::Request<super::super::kvrpcpb::CleanupRequest>,
@@ -1240,7 +1241,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Asks for the locks of an asynchronous commit.
+        /// Checks the secondary locks of an async commit.
         async fn kv_check_secondary_locks(
             &self,
             request: tonic::Request<super::super::kvrpcpb::CheckSecondaryLocksRequest>,
@@ -1250,7 +1251,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Reserves keys for a pessimistic transaction.
+        /// Acquires pessimistic locks on keys.
         async fn kv_pessimistic_lock(
             &self,
             request: tonic::Request<super::super::kvrpcpb::PessimisticLockRequest>,
@@ -1260,7 +1261,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Gives them back.
+        /// Releases pessimistic locks.
         async fn kv_pessimistic_rollback(
             &self,
             request: tonic::Request<super::super::kvrpcpb::PessimisticRollbackRequest>,
@@ -1270,7 +1271,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Looks for locks.
+        /// Scans a range for locks.
         async fn kv_scan_lock(
             &self,
             request: tonic::Request<super::super::kvrpcpb::ScanLockRequest>,
@@ -1280,7 +1281,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Carries out what became of transactions.
+        /// Commits or rolls back the locks of finished transactions.
         async fn kv_resolve_lock(
             &self,
             request: tonic::Request<super::super::kvrpcpb::ResolveLockRequest>,
@@ -1400,7 +1401,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// When a key expires.
+        /// Returns a key's remaining time to live.
         async fn raw_get_key_ttl(
             &self,
             request: tonic::Request<super::super::kvrpcpb::RawGetKeyTtlRequest>,
@@ -1410,7 +1411,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Replaces a value if it is what the asker believes it to be.
+        /// Replaces a value if it equals the expected value.
         async fn raw_compare_and_swap(
             &self,
             request: tonic::Request<super::super::kvrpcpb::RawCasRequest>,
@@ -1420,7 +1421,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// A checksum over ranges.
+        /// Computes a checksum over ranges.
         async fn raw_checksum(
             &self,
             request: tonic::Request<super::super::kvrpcpb::RawChecksumRequest>,
@@ -1440,7 +1441,7 @@ pub mod tikv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Many calls on one stream; every request id is answered, in any order.
+        /// Multiplexes many calls on one stream. Every request ID gets a response, in any order.
         async fn batch_commands(
             &self,
             request: tonic::Request<tonic::Streaming<super::BatchCommandsRequest>>,
@@ -1451,7 +1452,7 @@ pub mod tikv_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// A store.
+    /// A store's key-value service.
     #[derive(Debug)]
     pub struct TikvServer<T> {
         inner: Arc<T>,

@@ -4,16 +4,16 @@
 pub struct Manifest {
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// Transactional keys are as of this timestamp.
+    /// The timestamp at which transactional keys were read.
     #[prost(uint64, tag = "2")]
     pub timestamp: u64,
-    /// The raw keys of all regions are of one moment.
+    /// The raw keys of all regions were captured at the same instant.
     #[prost(bool, tag = "3")]
     pub is_one_moment: bool,
     /// In key order, without a gap.
     #[prost(message, repeated, tag = "4")]
     pub parts: ::prost::alloc::vec::Vec<Part>,
-    /// Bytes of the files that were not there before.
+    /// Total size of the files that this backup added, in bytes.
     #[prost(uint64, tag = "5")]
     pub written_bytes: u64,
 }
@@ -24,13 +24,13 @@ pub struct Part {
     pub start_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub end_key: ::prost::bytes::Bytes,
-    /// Absent if the same state of the region may give other files at a later timestamp.
+    /// Absent if the same region state may produce different files at a later timestamp.
     #[prost(message, optional, tag = "3")]
     pub stamp: ::core::option::Option<Stamp>,
     #[prost(message, repeated, tag = "4")]
     pub files: ::prost::alloc::vec::Vec<File>,
 }
-/// Stored: names one state of a region.
+/// Stored: identifies one state of a region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stamp {
     #[prost(uint64, tag = "1")]
@@ -56,7 +56,7 @@ pub struct File {
     pub last_key: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "6")]
     pub keys: u64,
-    /// Of keys and values.
+    /// Total size of keys and values, in bytes.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
     /// The sum of the hashes of all pairs, modulo 2^64.
@@ -99,10 +99,10 @@ pub struct StartRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}
-/// How far a backup is.
+/// The progress of a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
-    /// Empty: this process has begun none.
+    /// Empty if this process has started no backup.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -111,7 +111,7 @@ pub struct Progress {
     pub regions: u64,
     #[prost(uint64, tag = "4")]
     pub regions_done: u64,
-    /// Of those done, the ones that were not read.
+    /// Number of finished regions that were unchanged and therefore not read.
     #[prost(uint64, tag = "5")]
     pub regions_unchanged: u64,
     /// Sizes of the regions, as placement estimates them.
@@ -126,12 +126,12 @@ pub struct Progress {
     /// The longest pause of writes on any store.
     #[prost(uint64, tag = "10")]
     pub pause_us: u64,
-    /// Why a region is tried again.
+    /// The reason a region is being retried.
     #[prost(string, tag = "11")]
     pub waits_for: ::prost::alloc::string::String,
     #[prost(bool, tag = "12")]
     pub is_over: bool,
-    /// Why there is no backup.
+    /// The reason the backup failed.
     #[prost(string, tag = "13")]
     pub error: ::prost::alloc::string::String,
 }
@@ -143,18 +143,18 @@ pub struct ExportRegionRequest {
     pub url: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub timestamp: u64,
-    /// Routing keys; what lies outside is left out.
+    /// The range to export, as routing keys.
     #[prost(bytes = "bytes", tag = "4")]
     pub start_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     pub end_key: ::prost::bytes::Bytes,
-    /// The state of which the caller has the files.
+    /// The region state for which the caller already has the files.
     #[prost(message, optional, tag = "6")]
     pub previous: ::core::option::Option<Stamp>,
-    /// Reads the snapshot of this moment; 0: a new one.
+    /// The moment whose snapshot is read; 0 takes a new snapshot.
     #[prost(uint64, tag = "7")]
     pub moment: u64,
-    /// From all stores of the moment.
+    /// The committed raw transactions, collected from all stores of the moment.
     #[prost(message, repeated, tag = "8")]
     pub committed: ::prost::alloc::vec::Vec<RawTransaction>,
 }
@@ -164,7 +164,7 @@ pub struct ExportRegionResponse {
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// Absent: the region is in its previous state.
+    /// Absent if the region is unchanged since `previous`.
     #[prost(message, optional, tag = "3")]
     pub part: ::core::option::Option<Part>,
     #[prost(uint64, tag = "4")]
@@ -178,7 +178,7 @@ pub struct RestoreFileRequest {
     pub url: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub file: ::core::option::Option<File>,
-    /// Only keys that begin with `prefix` are restored, and begin with `new_prefix` instead.
+    /// Only keys that begin with `prefix` are restored, with that prefix replaced by `new_prefix`.
     #[prost(bytes = "bytes", tag = "4")]
     pub prefix: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
@@ -186,10 +186,10 @@ pub struct RestoreFileRequest {
     /// The first key, with its new prefix.
     #[prost(bytes = "bytes", tag = "6")]
     pub start_key: ::prost::bytes::Bytes,
-    /// Otherwise the keys are only compared.
+    /// Whether to write the keys. If false, they are only compared.
     #[prost(bool, tag = "7")]
     pub writes: bool,
-    /// Keys that have a value keep it, also if they get one during the call.
+    /// Existing keys keep their values, including keys written during the call.
     #[prost(bool, tag = "8")]
     pub keeps_values: bool,
 }
@@ -199,7 +199,7 @@ pub struct RestoreFileResponse {
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// The first key that is left; empty: none.
+    /// The first key not yet processed; empty if none remain.
     #[prost(bytes = "bytes", tag = "3")]
     pub resume_key: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "4")]
@@ -212,16 +212,17 @@ pub struct Tally {
     pub keys: u64,
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// Their time to live has ended since the backup.
+    /// Number of pairs that have expired since the backup.
     #[prost(uint64, tag = "3")]
     pub expired: u64,
-    /// Of a comparison: the cluster has the same value and expiry, or others. Of a write that keeps values,
-    /// `different` counts the keys that kept another one.
+    /// In a comparison, the number of keys whose value and expiry in the cluster are equal or
+    /// different. In a write with `keeps_values`, `different` counts the keys that kept a different
+    /// value.
     #[prost(uint64, tag = "4")]
     pub equal: u64,
     #[prost(uint64, tag = "5")]
     pub different: u64,
-    /// Of a comparison: as in File, over the cluster's values and the expired ones.
+    /// In a comparison, the checksum as in `File`, over the cluster's values and the expired pairs.
     #[prost(uint64, tag = "6")]
     pub checksum: u64,
 }
@@ -231,11 +232,11 @@ pub struct MomentRequest {
     pub moment: u64,
     #[prost(enumeration = "Step", tag = "2")]
     pub step: i32,
-    /// Of a backup. 0: of a clone, for which transactions pause as well.
+    /// The backup's timestamp. 0 for a clone, for which transactions pause as well.
     #[prost(uint64, tag = "3")]
     pub timestamp: u64,
 }
-/// Empty but for CAPTURE.
+/// Empty except for `CAPTURE`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MomentResponse {
     #[prost(message, repeated, tag = "1")]
@@ -259,7 +260,7 @@ pub struct ManageRequest {
     pub action: i32,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// The rest is for CREATE.
+    /// This and the following fields are for `CREATE`.
     #[prost(uint64, tag = "3")]
     pub cluster_id: u64,
     /// Added to the ports of this process; 0: any free ports.
@@ -284,13 +285,13 @@ pub struct CloneProcess {
     pub address: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub redis_address: ::prost::alloc::string::String,
-    /// 0: it does not run.
+    /// 0 if the process is not running.
     #[prost(uint32, tag = "4")]
     pub process_id: u32,
     #[prost(string, tag = "5")]
     pub log: ::prost::alloc::string::String,
 }
-/// Families of keys never meet.
+/// The kind of key. Keys of different families never collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Family {
@@ -320,13 +321,13 @@ impl Family {
         }
     }
 }
-/// The steps of a moment, in order.
+/// The steps of capturing a moment, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Step {
-    /// Confirms the leadership of each region that is led here.
+    /// Confirms the leadership of each region that this store leads.
     Prepare = 0,
-    /// Holds new writes back.
+    /// Pauses new writes.
     Pause = 1,
     /// Takes the snapshot, ends the pause, and confirms the leaderships again.
     Capture = 2,
@@ -406,7 +407,7 @@ pub mod backup_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// A store, for administrators and for the store that coordinates a backup.
+    /// A store's backup service, called by administrators and by the store that coordinates a backup.
     #[derive(Debug, Clone)]
     pub struct BackupClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -509,7 +510,7 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("tinykv.backup.Backup", "Start"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// The progress of the last backup that this process began.
+        /// Returns the progress of the last backup that this process started.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
@@ -581,7 +582,7 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("tinykv.backup.Backup", "RestoreFile"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Takes a step towards snapshots of all regions at one moment.
+        /// Executes one step of taking a consistent snapshot (a moment) of all regions.
         pub async fn moment(
             &mut self,
             request: impl tonic::IntoRequest<super::MomentRequest>,
@@ -625,7 +626,7 @@ pub mod backup_server {
         ) -> std::result::Result<tonic::Response<super::Progress>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// The progress of the last backup that this process began.
+        /// Returns the progress of the last backup that this process started.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchRequest>,
@@ -652,7 +653,7 @@ pub mod backup_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Takes a step towards snapshots of all regions at one moment.
+        /// Executes one step of taking a consistent snapshot (a moment) of all regions.
         async fn moment(
             &self,
             request: tonic::Request<super::MomentRequest>,
@@ -660,7 +661,7 @@ pub mod backup_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// A store, for administrators and for the store that coordinates a backup.
+    /// A store's backup service, called by administrators and by the store that coordinates a backup.
     #[derive(Debug)]
     pub struct BackupServer<T> {
         inner: Arc<T>,
@@ -1007,7 +1008,7 @@ pub mod clones_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Stores and placement members run the processes of clones beside themselves.
+    /// Manages clone processes, which stores and placement members run on their own hosts.
     #[derive(Debug, Clone)]
     pub struct ClonesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1131,7 +1132,7 @@ pub mod clones_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// Stores and placement members run the processes of clones beside themselves.
+    /// Manages clone processes, which stores and placement members run on their own hosts.
     #[derive(Debug)]
     pub struct ClonesServer<T> {
         inner: Arc<T>,

@@ -15,7 +15,7 @@ pub struct Vitals {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub wall_clock_ms: u64,
-    /// Of all syncs of the log since the start, rounded up to a power of two.
+    /// The 99th percentile of log sync latency since startup, rounded up to a power of two.
     #[prost(uint64, tag = "4")]
     pub sync_p99_us: u64,
     #[prost(uint64, tag = "5")]
@@ -41,12 +41,12 @@ pub struct TimelineResponse {
 pub struct Event {
     #[prost(uint64, tag = "1")]
     pub store_id: u64,
-    /// Of the first of `times` equal ones.
+    /// The age of the first of `times` identical events.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
     #[prost(uint64, tag = "3")]
     pub times: u64,
-    /// election, epoch, refusal, snapshot, damage or removal.
+    /// One of `election`, `epoch`, `refusal`, `snapshot`, `damage` and `removal`.
     #[prost(string, tag = "4")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
@@ -62,14 +62,14 @@ pub struct SampleResponse {
     pub over_ms: u64,
     #[prost(message, repeated, tag = "2")]
     pub latencies: ::prost::alloc::vec::Vec<Bucket>,
-    /// Only those with traffic.
+    /// Only regions that had traffic.
     #[prost(message, repeated, tag = "3")]
     pub regions: ::prost::alloc::vec::Vec<RegionTraffic>,
-    /// Calls that were answered with an error, or whose client hung up.
+    /// Calls that returned an error or whose client disconnected.
     #[prost(uint64, tag = "4")]
     pub failed_calls: u64,
 }
-/// Calls that took up to `us` microseconds, and longer than those of the bucket before.
+/// Calls that took at most `us` microseconds and longer than the previous bucket's limit.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Bucket {
@@ -77,7 +77,7 @@ pub struct Bucket {
     pub us: u64,
     #[prost(uint64, tag = "2")]
     pub calls: u64,
-    /// Those of the calls that only read.
+    /// The number of read-only calls among `calls`.
     #[prost(uint64, tag = "3")]
     pub reads: u64,
 }
@@ -103,17 +103,17 @@ pub struct OldLocksResponse {
     #[prost(uint64, tag = "1")]
     pub count: u64,
 }
-/// Why a region, a store or an operator is as it is.
+/// The reasons for the state of a region, a store or an operator.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Explanation {
-    /// The present, a sentence each.
+    /// The current state, one sentence per note.
     #[prost(string, repeated, tag = "1")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Oldest first.
     #[prost(message, repeated, tag = "2")]
     pub decisions: ::prost::alloc::vec::Vec<Decision>,
-    /// Only if the scheduler as a whole is explained.
+    /// Set only when the scheduler as a whole is explained.
     #[prost(message, repeated, tag = "3")]
     pub rules: ::prost::alloc::vec::Vec<RuleStatus>,
 }
@@ -121,7 +121,7 @@ pub struct Explanation {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Decision {
-    /// Of the operator; 0: there is none.
+    /// The operator's ID; 0 if there is no operator.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(uint64, tag = "2")]
@@ -132,7 +132,7 @@ pub struct Decision {
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub rule: ::prost::alloc::string::String,
-    /// As for operators, or `refused`, or `planned` in a forecast.
+    /// An operator state, `refused`, or, in a forecast, `planned`.
     #[prost(string, tag = "6")]
     pub state: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
@@ -141,15 +141,15 @@ pub struct Decision {
     pub inputs: ::prost::alloc::vec::Vec<Input>,
     #[prost(string, repeated, tag = "9")]
     pub steps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// `regions` or `leaders`: what the candidates' scores count.
+    /// The unit of the candidates' scores: `regions` or `leaders`.
     #[prost(string, tag = "10")]
     pub measure: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "11")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// Of a merge: the verdicts on the regions beside this one.
+    /// For a merge, the verdicts on the adjacent regions.
     #[prost(string, repeated, tag = "12")]
     pub neighbours: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// To be copied between stores.
+    /// Bytes to copy between stores.
     #[prost(uint64, tag = "13")]
     pub bytes: u64,
 }
@@ -161,7 +161,7 @@ pub struct Input {
     #[prost(uint64, tag = "2")]
     pub value: u64,
 }
-/// Scores include the operators that were under way.
+/// A candidate store. Its scores include the operators that were in progress.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Candidate {
@@ -183,11 +183,11 @@ pub struct RuleStatus {
     pub purpose: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub running: u64,
-    /// As far as the history reaches.
+    /// Number of ended operators in the retained history.
     #[prost(uint64, tag = "4")]
     pub ended: u64,
 }
-/// What the scheduler would do after a change.
+/// A prediction of the scheduler's actions after a change.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Forecast {
@@ -200,25 +200,25 @@ pub struct Forecast {
     pub operators: u64,
     #[prost(uint64, tag = "4")]
     pub duration_ms: u64,
-    /// Whether the duration goes by the pace of earlier moves.
+    /// Whether the duration is based on the measured speed of earlier moves.
     #[prost(bool, tag = "5")]
     pub is_pace_measured: bool,
-    /// The scheduler had not come to rest when the simulation reached its limit.
+    /// The scheduler had not converged when the simulation reached its limit.
     #[prost(bool, tag = "6")]
     pub is_cut_short: bool,
     #[prost(message, repeated, tag = "7")]
     pub stores: ::prost::alloc::vec::Vec<StoreForecast>,
-    /// The first few.
+    /// The first few decisions.
     #[prost(message, repeated, tag = "8")]
     pub decisions: ::prost::alloc::vec::Vec<Decision>,
-    /// Repairs that no store can take in the end; the first few.
+    /// The first few repairs for which no store is available at the end.
     #[prost(string, repeated, tag = "9")]
     pub blocked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreForecast {
-    /// 0: the one that is added.
+    /// The store ID; 0 for the added store.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(uint32, tag = "2")]
@@ -241,7 +241,7 @@ pub mod process_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Any store or placement member.
+    /// Diagnostics served by every store and placement member.
     #[derive(Debug, Clone)]
     pub struct ProcessClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -322,7 +322,7 @@ pub mod process_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The figures that `doctor` judges; sets the log level first, if one is named.
+        /// Returns the figures that `doctor` evaluates. Sets the log level first, if one is given.
         pub async fn examine(
             &mut self,
             request: impl tonic::IntoRequest<super::ExamineRequest>,
@@ -344,7 +344,7 @@ pub mod process_client {
                 .insert(GrpcMethod::new("tinykv.explain.Process", "Examine"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// The last events of a region here.
+        /// Returns a region's latest events in this process.
         pub async fn timeline(
             &mut self,
             request: impl tonic::IntoRequest<super::TimelineRequest>,
@@ -384,14 +384,14 @@ pub mod process_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ProcessServer.
     #[async_trait]
     pub trait Process: std::marker::Send + std::marker::Sync + 'static {
-        /// The figures that `doctor` judges; sets the log level first, if one is named.
+        /// Returns the figures that `doctor` evaluates. Sets the log level first, if one is given.
         async fn examine(
             &self,
             request: tonic::Request<super::ExamineRequest>,
         ) -> std::result::Result<tonic::Response<super::Vitals>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// The last events of a region here.
+        /// Returns a region's latest events in this process.
         async fn timeline(
             &self,
             request: tonic::Request<super::TimelineRequest>,
@@ -402,7 +402,7 @@ pub mod process_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// Any store or placement member.
+    /// Diagnostics served by every store and placement member.
     #[derive(Debug)]
     pub struct ProcessServer<T> {
         inner: Arc<T>,
@@ -616,7 +616,7 @@ pub mod activity_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// A store.
+    /// Activity statistics served by a store.
     #[derive(Debug, Clone)]
     pub struct ActivityClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -697,7 +697,7 @@ pub mod activity_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The calls since the last sample, for placement's leader.
+        /// Returns statistics of the calls since the last sample. Placement's leader calls this.
         pub async fn sample(
             &mut self,
             request: impl tonic::IntoRequest<super::SampleRequest>,
@@ -719,7 +719,7 @@ pub mod activity_client {
                 .insert(GrpcMethod::new("tinykv.explain.Activity", "Sample"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Counts locks of transactions that began over a minute ago, in the regions that are led here.
+        /// Counts the locks of transactions older than a minute, in the regions that this store leads.
         pub async fn old_locks(
             &mut self,
             request: impl tonic::IntoRequest<super::OldLocksRequest>,
@@ -759,14 +759,14 @@ pub mod activity_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ActivityServer.
     #[async_trait]
     pub trait Activity: std::marker::Send + std::marker::Sync + 'static {
-        /// The calls since the last sample, for placement's leader.
+        /// Returns statistics of the calls since the last sample. Placement's leader calls this.
         async fn sample(
             &self,
             request: tonic::Request<super::SampleRequest>,
         ) -> std::result::Result<tonic::Response<super::SampleResponse>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Counts locks of transactions that began over a minute ago, in the regions that are led here.
+        /// Counts the locks of transactions older than a minute, in the regions that this store leads.
         async fn old_locks(
             &self,
             request: tonic::Request<super::OldLocksRequest>,
@@ -777,7 +777,7 @@ pub mod activity_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// A store.
+    /// Activity statistics served by a store.
     #[derive(Debug)]
     pub struct ActivityServer<T> {
         inner: Arc<T>,

@@ -11,7 +11,7 @@ pub struct GetPolicyRequest {
 pub struct GetPolicyResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
-    /// Empty if the caller has it.
+    /// Empty if the caller already has the current revision.
     #[prost(bytes = "bytes", tag = "2")]
     pub policy: ::prost::bytes::Bytes,
 }
@@ -26,7 +26,7 @@ pub struct ChangePolicyRequest {
 pub struct ChangePolicyResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
-    /// A revision that has the change.
+    /// A revision that includes the change.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
 }
@@ -34,13 +34,14 @@ pub struct ChangePolicyResponse {
 pub struct DescribeRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeResponse {
-    /// Whether it has certificates.
+    /// Whether the process has TLS certificates.
     #[prost(bool, tag = "1")]
     pub has_tls: bool,
-    /// The revision of its copy of the policy.
+    /// The revision of the process's copy of the policy.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// A sentence each, with the process as its missing subject: open ports, certificates that expire.
+    /// Warnings about open ports and expiring certificates. Each is a sentence that omits its subject,
+    /// the process.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -55,7 +56,7 @@ pub mod access_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The policy, at the leader of the placement driver.
+    /// The access policy service of the placement leader.
     #[derive(Debug, Clone)]
     pub struct AccessClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -136,7 +137,7 @@ pub mod access_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Tells the policy. Only processes of the cluster get the hashes of secrets.
+        /// Returns the policy. Only the cluster's own processes receive the hashes of secrets.
         pub async fn get_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::GetPolicyRequest>,
@@ -161,7 +162,7 @@ pub mod access_client {
                 .insert(GrpcMethod::new("tinykv.security.Access", "GetPolicy"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Makes all steps of a change, or none.
+        /// Applies all steps of a change atomically.
         pub async fn change_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangePolicyRequest>,
@@ -201,7 +202,7 @@ pub mod access_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
     #[async_trait]
     pub trait Access: std::marker::Send + std::marker::Sync + 'static {
-        /// Tells the policy. Only processes of the cluster get the hashes of secrets.
+        /// Returns the policy. Only the cluster's own processes receive the hashes of secrets.
         async fn get_policy(
             &self,
             request: tonic::Request<super::GetPolicyRequest>,
@@ -211,7 +212,7 @@ pub mod access_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Makes all steps of a change, or none.
+        /// Applies all steps of a change atomically.
         async fn change_policy(
             &self,
             request: tonic::Request<super::ChangePolicyRequest>,
@@ -222,7 +223,7 @@ pub mod access_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// The policy, at the leader of the placement driver.
+    /// The access policy service of the placement leader.
     #[derive(Debug)]
     pub struct AccessServer<T> {
         inner: Arc<T>,
@@ -519,7 +520,7 @@ pub mod protection_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Tells how this process is protected.
+        /// Returns this process's security status.
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeRequest>,
@@ -559,7 +560,7 @@ pub mod protection_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ProtectionServer.
     #[async_trait]
     pub trait Protection: std::marker::Send + std::marker::Sync + 'static {
-        /// Tells how this process is protected.
+        /// Returns this process's security status.
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeRequest>,

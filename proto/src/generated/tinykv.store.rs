@@ -5,14 +5,14 @@ pub struct RawMutation {
     /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    /// Its value; without one the key is removed.
+    /// The new value; if absent, the key is removed.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// How long the value lives, in milliseconds; 0 means for ever.
+    /// Time to live, in milliseconds; 0 means no expiry.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
 }
-/// Writes of raw keys without keyspace that take effect together or not at all.
+/// An atomic write of raw keys that have no keyspace.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawWriteRequest {
     /// The region of the lowest key.
@@ -21,7 +21,7 @@ pub struct RawWriteRequest {
     /// The writes, in order.
     #[prost(message, repeated, tag = "2")]
     pub mutations: ::prost::alloc::vec::Vec<RawMutation>,
-    /// Instead of mutations: steps, encoded as for RawTransact.
+    /// Steps to execute instead of `mutations`, encoded as for `RawTransact`.
     #[prost(bytes = "bytes", tag = "3")]
     pub command: ::prost::bytes::Bytes,
 }
@@ -31,73 +31,73 @@ pub struct RawWriteResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// The encoded outcome of `command`. Empty if its keys lie in several regions and the cluster version does not
-    /// allow that yet: nothing was done.
+    /// The encoded outcome of `command`. Empty if nothing was executed because the keys span several
+    /// regions and the cluster version does not allow that yet.
     #[prost(bytes = "bytes", tag = "3")]
     pub outcome: ::prost::bytes::Bytes,
 }
-/// A command about locks on raw keys. It may be repeated.
+/// An idempotent command on the locks of raw keys.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawLockingRequest {
-    /// The region of its first key.
+    /// The region of the command's first key.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The command, encoded as in the log of a region.
     #[prost(bytes = "bytes", tag = "2")]
     pub command: ::prost::bytes::Bytes,
 }
-/// The region's answer.
+/// The result of a locking command.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawLockingResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// The encoded answer.
+    /// The encoded result.
     #[prost(bytes = "bytes", tag = "3")]
     pub answer: ::prost::bytes::Bytes,
 }
-/// Steps that count all or not at all.
+/// Steps that are applied atomically.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawTransactRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
-    /// The encoded command of a transaction; its keys are those of the clients.
+    /// The encoded command of a transaction, with keys in the form that clients use.
     #[prost(bytes = "bytes", tag = "2")]
     pub command: ::prost::bytes::Bytes,
-    /// They stand under the prefixes of their keyspaces.
+    /// The keys include their keyspace prefixes.
     #[prost(bool, tag = "3")]
     pub has_keyspaces: bool,
 }
-/// What became of them.
+/// The result of the steps.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawTransactResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// The encoded outcome.
     #[prost(bytes = "bytes", tag = "3")]
     pub outcome: ::prost::bytes::Bytes,
 }
-/// Adds to a number. A missing key counts as 0; the expiry of an existing one stays.
+/// Adds to an integer. A missing key counts as 0, and an existing key keeps its expiry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawIncrementRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// What to add.
+    /// The amount to add.
     #[prost(sint64, tag = "3")]
     pub delta: i64,
     /// Column family; empty or `default`.
@@ -110,81 +110,80 @@ pub struct RawIncrementResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// What about the stored value forbids it.
+    /// The reason the stored value prevented the update.
     #[prost(enumeration = "Conflict", tag = "3")]
     pub conflict: i32,
     /// The sum.
     #[prost(sint64, tag = "4")]
     pub value: i64,
 }
-/// Adds bytes to the end of a value. A missing key counts as empty; the expiry of an existing one
-/// stays.
+/// Appends bytes to a value. A missing key counts as empty, and an existing key keeps its expiry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawAppendRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// What to add.
+    /// The bytes to append.
     #[prost(bytes = "bytes", tag = "3")]
     pub value: ::prost::bytes::Bytes,
     /// Column family; empty or `default`.
     #[prost(string, tag = "4")]
     pub cf: ::prost::alloc::string::String,
 }
-/// The value is longer now.
+/// The result of an append.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawAppendResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// What about the stored value forbids it.
+    /// The reason the stored value prevented the update.
     #[prost(enumeration = "Conflict", tag = "3")]
     pub conflict: i32,
-    /// Its length in bytes after the addition.
+    /// The value's new length, in bytes.
     #[prost(uint64, tag = "4")]
     pub length: u64,
 }
 /// Sets a value under a condition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawPutIfRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// Its value.
+    /// The new value.
     #[prost(bytes = "bytes", tag = "3")]
     pub value: ::prost::bytes::Bytes,
     /// Column family; empty or `default`.
     #[prost(string, tag = "4")]
     pub cf: ::prost::alloc::string::String,
-    /// When it takes effect.
+    /// The condition under which the put takes effect.
     #[prost(enumeration = "Condition", tag = "5")]
     pub condition: i32,
-    /// How long it lives, in milliseconds; 0 means for ever.
+    /// Time to live, in milliseconds; 0 means no expiry.
     #[prost(uint64, tag = "6")]
     pub ttl_ms: u64,
     /// An existing key keeps the expiry it has; `ttl_ms` is then 0.
     #[prost(bool, tag = "7")]
     pub keep_expiry: bool,
 }
-/// Whether it was set.
+/// The result of a conditional put.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawPutIfResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// Whether the condition held and the value was set.
@@ -194,33 +193,33 @@ pub struct RawPutIfResponse {
 /// Removes keys.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawRemoveRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
-    /// The keys, all of one region; one named twice counts once.
+    /// The keys, all in one region. Duplicates count once.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// Column family; empty or `default`.
     #[prost(string, tag = "3")]
     pub cf: ::prost::alloc::string::String,
 }
-/// They are gone.
+/// The result of a removal.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawRemoveResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// How many of them existed.
+    /// Number of keys that existed.
     #[prost(uint64, tag = "3")]
     pub removed: u64,
 }
 /// Sets or removes the expiry of a key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawExpireRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The key.
@@ -229,17 +228,17 @@ pub struct RawExpireRequest {
     /// Column family; empty or `default`.
     #[prost(string, tag = "3")]
     pub cf: ::prost::alloc::string::String,
-    /// How long it shall live from now, in milliseconds; 0: for ever.
+    /// The new time to live, in milliseconds from now; 0 removes the expiry.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
 }
-/// What became of it.
+/// The result of changing an expiry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawExpireResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// The key does not exist.
@@ -249,10 +248,10 @@ pub struct RawExpireResponse {
     #[prost(bool, tag = "4")]
     pub had_expiry: bool,
 }
-/// Asks how long a key will live.
+/// Requests a key's remaining time to live.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawGetExpiryRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// The key.
@@ -262,55 +261,55 @@ pub struct RawGetExpiryRequest {
     #[prost(string, tag = "3")]
     pub cf: ::prost::alloc::string::String,
 }
-/// How long a key will live.
+/// A key's remaining time to live.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawGetExpiryResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// The key does not exist.
     #[prost(bool, tag = "3")]
     pub not_found: bool,
-    /// Milliseconds left, at least 1; absent if it lives for ever.
+    /// Remaining milliseconds, at least 1; absent if the key never expires.
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: ::core::option::Option<u64>,
 }
 /// Counts the keys of a range.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawCountRequest {
-    /// Which region.
+    /// The target region and the request's options.
     #[prost(message, optional, tag = "1")]
     pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
     /// First key of the range.
     #[prost(bytes = "bytes", tag = "2")]
     pub start_key: ::prost::bytes::Bytes,
-    /// Its end; empty means no end.
+    /// The end key, exclusive; empty means unbounded.
     #[prost(bytes = "bytes", tag = "3")]
     pub end_key: ::prost::bytes::Bytes,
     /// Column family; empty or `default`.
     #[prost(string, tag = "4")]
     pub cf: ::prost::alloc::string::String,
 }
-/// How many keys there are.
+/// The number of keys in a range.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCountResponse {
     /// Set when the region could not serve the request.
     #[prost(message, optional, tag = "1")]
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
-    /// What was refused, for people; empty when all is well.
+    /// A human-readable error message; empty on success.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
     /// Keys counted.
     #[prost(uint64, tag = "3")]
     pub count: u64,
-    /// Not empty: only keys below it were counted; go on from here.
+    /// If not empty, only keys below this one were counted, and counting resumes here.
     #[prost(bytes = "bytes", tag = "4")]
     pub resume_key: ::prost::bytes::Bytes,
 }
-/// A range of keys; an empty end is none.
+/// The range of keys to watch; an empty end means unbounded.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -324,7 +323,7 @@ pub struct WatchResponse {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<AppliedEntry>,
 }
-/// All replicas of a region tell the same for an index.
+/// The changes of one log entry. All replicas of a region report the same changes for an index.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppliedEntry {
     #[prost(uint64, tag = "1")]
@@ -334,7 +333,8 @@ pub struct AppliedEntry {
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<KeyChange>,
 }
-/// A put has a value, the removal of a range an end (empty: none), a delete neither.
+/// A put has a `value`, a range deletion has an `end_key` (empty means unbounded), and a delete has
+/// neither.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyChange {
     #[prost(bytes = "bytes", tag = "1")]
@@ -344,17 +344,17 @@ pub struct KeyChange {
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub end_key: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// Why an update was refused by what is stored. Nothing was changed.
+/// The reason the stored value prevented an update. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Conflict {
-    /// It was not.
+    /// No conflict.
     None = 0,
-    /// The value is no decimal number of 64 bits with a sign.
+    /// The value is not a signed 64-bit decimal integer.
     NotAnInteger = 1,
-    /// The sum would not be one.
+    /// The sum would overflow a signed 64-bit integer.
     Overflow = 2,
-    /// The value would be longer than a value may be.
+    /// The value would exceed the maximum length.
     TooLong = 3,
 }
 impl Conflict {
@@ -381,15 +381,15 @@ impl Conflict {
         }
     }
 }
-/// When a put takes effect.
+/// The condition under which a put takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Condition {
-    /// Whatever there is.
+    /// Unconditionally.
     Always = 0,
     /// Only if the key does not exist.
     IfAbsent = 1,
-    /// Only if it exists.
+    /// Only if the key exists.
     IfPresent = 2,
 }
 impl Condition {
@@ -425,7 +425,7 @@ pub mod store_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// A store's calls of our own.
+    /// TinyKV's own calls on a store.
     #[derive(Debug, Clone)]
     pub struct StoreClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -506,7 +506,7 @@ pub mod store_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Counts the keys of a range, exactly. The part of it outside the region is left out.
+        /// Counts the keys of a range exactly. The range is clamped to the region.
         pub async fn raw_count(
             &mut self,
             request: impl tonic::IntoRequest<super::RawCountRequest>,
@@ -531,7 +531,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawCount"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Adds to a decimal number; decided when it is applied.
+        /// Adds to a decimal integer. Evaluated when the log entry is applied.
         pub async fn raw_increment(
             &mut self,
             request: impl tonic::IntoRequest<super::RawIncrementRequest>,
@@ -556,7 +556,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawIncrement"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Adds bytes to the end of a value; decided when it is applied.
+        /// Appends bytes to a value. Evaluated when the log entry is applied.
         pub async fn raw_append(
             &mut self,
             request: impl tonic::IntoRequest<super::RawAppendRequest>,
@@ -581,7 +581,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawAppend"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Sets a value under a condition; decided when it is applied.
+        /// Sets a value conditionally. Evaluated when the log entry is applied.
         pub async fn raw_put_if(
             &mut self,
             request: impl tonic::IntoRequest<super::RawPutIfRequest>,
@@ -606,7 +606,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawPutIf"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Removes keys and tells how many of them existed; decided when it is applied.
+        /// Removes keys and returns how many existed. Evaluated when the log entry is applied.
         pub async fn raw_remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RawRemoveRequest>,
@@ -631,7 +631,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawRemove"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Sets or removes the expiry of a key that exists; decided when it is applied.
+        /// Sets or removes the expiry of an existing key. Evaluated when the log entry is applied.
         pub async fn raw_expire(
             &mut self,
             request: impl tonic::IntoRequest<super::RawExpireRequest>,
@@ -656,7 +656,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawExpire"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// How long a key will live, in milliseconds.
+        /// Returns a key's remaining time to live, in milliseconds.
         pub async fn raw_get_expiry(
             &mut self,
             request: impl tonic::IntoRequest<super::RawGetExpiryRequest>,
@@ -681,8 +681,8 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawGetExpiry"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Takes several steps on the keys of one region as one; decided when they are applied. Stores ask each
-        /// other: the steps are encoded as in the log of a region.
+        /// Executes several steps atomically on the keys of one region. Evaluated when the log entry is
+        /// applied. Stores call this on each other, so the steps use the encoding of a region's log.
         pub async fn raw_transact(
             &mut self,
             request: impl tonic::IntoRequest<super::RawTransactRequest>,
@@ -707,8 +707,8 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawTransact"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Writes keys of any regions as one. The request goes to the region of the lowest key, whose store
-        /// coordinates the others.
+        /// Writes keys of any regions atomically. The request goes to the region of the lowest key, whose
+        /// store coordinates the others.
         pub async fn raw_write(
             &mut self,
             request: impl tonic::IntoRequest<super::RawWriteRequest>,
@@ -733,7 +733,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawWrite"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// One step of such a write in one region. Only stores make this call.
+        /// Executes one step of a `RawWrite` in one region. Only stores make this call.
         pub async fn raw_locking(
             &mut self,
             request: impl tonic::IntoRequest<super::RawLockingRequest>,
@@ -773,7 +773,7 @@ pub mod store_server {
     /// Generated trait containing gRPC methods that should be implemented for use with StoreServer.
     #[async_trait]
     pub trait Store: std::marker::Send + std::marker::Sync + 'static {
-        /// Counts the keys of a range, exactly. The part of it outside the region is left out.
+        /// Counts the keys of a range exactly. The range is clamped to the region.
         async fn raw_count(
             &self,
             request: tonic::Request<super::RawCountRequest>,
@@ -783,7 +783,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Adds to a decimal number; decided when it is applied.
+        /// Adds to a decimal integer. Evaluated when the log entry is applied.
         async fn raw_increment(
             &self,
             request: tonic::Request<super::RawIncrementRequest>,
@@ -793,7 +793,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Adds bytes to the end of a value; decided when it is applied.
+        /// Appends bytes to a value. Evaluated when the log entry is applied.
         async fn raw_append(
             &self,
             request: tonic::Request<super::RawAppendRequest>,
@@ -803,7 +803,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Sets a value under a condition; decided when it is applied.
+        /// Sets a value conditionally. Evaluated when the log entry is applied.
         async fn raw_put_if(
             &self,
             request: tonic::Request<super::RawPutIfRequest>,
@@ -813,7 +813,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Removes keys and tells how many of them existed; decided when it is applied.
+        /// Removes keys and returns how many existed. Evaluated when the log entry is applied.
         async fn raw_remove(
             &self,
             request: tonic::Request<super::RawRemoveRequest>,
@@ -823,7 +823,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Sets or removes the expiry of a key that exists; decided when it is applied.
+        /// Sets or removes the expiry of an existing key. Evaluated when the log entry is applied.
         async fn raw_expire(
             &self,
             request: tonic::Request<super::RawExpireRequest>,
@@ -833,7 +833,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// How long a key will live, in milliseconds.
+        /// Returns a key's remaining time to live, in milliseconds.
         async fn raw_get_expiry(
             &self,
             request: tonic::Request<super::RawGetExpiryRequest>,
@@ -843,8 +843,8 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Takes several steps on the keys of one region as one; decided when they are applied. Stores ask each
-        /// other: the steps are encoded as in the log of a region.
+        /// Executes several steps atomically on the keys of one region. Evaluated when the log entry is
+        /// applied. Stores call this on each other, so the steps use the encoding of a region's log.
         async fn raw_transact(
             &self,
             request: tonic::Request<super::RawTransactRequest>,
@@ -854,8 +854,8 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Writes keys of any regions as one. The request goes to the region of the lowest key, whose store
-        /// coordinates the others.
+        /// Writes keys of any regions atomically. The request goes to the region of the lowest key, whose
+        /// store coordinates the others.
         async fn raw_write(
             &self,
             request: tonic::Request<super::RawWriteRequest>,
@@ -865,7 +865,7 @@ pub mod store_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// One step of such a write in one region. Only stores make this call.
+        /// Executes one step of a `RawWrite` in one region. Only stores make this call.
         async fn raw_locking(
             &self,
             request: tonic::Request<super::RawLockingRequest>,
@@ -876,7 +876,7 @@ pub mod store_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// A store's calls of our own.
+    /// TinyKV's own calls on a store.
     #[derive(Debug)]
     pub struct StoreServer<T> {
         inner: Arc<T>,
@@ -1438,7 +1438,7 @@ pub mod changes_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The writes to raw keys without keyspace, as the replicas of a store apply them.
+    /// Streams the writes to raw keys that have no keyspace, as a store's replicas apply them.
     #[derive(Debug, Clone)]
     pub struct ChangesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1519,7 +1519,7 @@ pub mod changes_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The first answer tells how far each replica is, and has no changes.
+        /// Watches a range. The first response reports each replica's position and contains no changes.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
@@ -1559,7 +1559,7 @@ pub mod changes_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ChangesServer.
     #[async_trait]
     pub trait Changes: std::marker::Send + std::marker::Sync + 'static {
-        /// The first answer tells how far each replica is, and has no changes.
+        /// Watches a range. The first response reports each replica's position and contains no changes.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchRequest>,
@@ -1570,7 +1570,7 @@ pub mod changes_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// The writes to raw keys without keyspace, as the replicas of a store apply them.
+    /// Streams the writes to raw keys that have no keyspace, as a store's replicas apply them.
     #[derive(Debug)]
     pub struct ChangesServer<T> {
         inner: Arc<T>,
