@@ -1,37 +1,36 @@
-//! A range of routing keys, such as a region's, and how each kind of asker sees it.
+//! A range of routing keys, such as a region's, and its view for each kind of caller.
 
 use std::fmt;
 
 use crate::memcomparable;
 use crate::routing::RoutingKey;
 
-/// Who asks, and so which view of a boundary it is shown (the crate's docs say why).
+/// The kind of caller, which determines its view of a boundary (see the crate's docs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asker {
-    /// The system itself: bounds as they are stored.
+    /// The system itself, which sees bounds as they are stored.
     Stored,
-    /// Takes bounds as encodings and decodes them: sees *up(x)*.
+    /// A client that decodes bounds, and sees *up(x)*.
     Encoded,
-    /// A raw client without keyspace: sees *raw(x)*.
+    /// A raw client without a keyspace, which sees *raw(x)*.
     Raw,
 }
 
-/// The bounds of a region as they are stored. An empty start means from the first key on, an
-/// empty end means without end.
+/// The bounds of a region as they are stored. An empty start or end means unbounded on that side.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bounds<'a> {
     /// The first routing key.
     pub start: &'a [u8],
-    /// The first routing key after the range; empty means that there is none.
+    /// The first routing key after the range; empty means unbounded.
     pub end: &'a [u8],
 }
 
-/// Bounds in some view, as values of their own. Empty means "no bound", as in [`Bounds`].
+/// Owned bounds in some view. Empty means unbounded, as in [`Bounds`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OwnedBounds {
     /// The first key.
     pub start: Vec<u8>,
-    /// The first key after the range; empty means that there is none.
+    /// The first key after the range; empty means unbounded.
     pub end: Vec<u8>,
 }
 
@@ -42,24 +41,26 @@ impl<'a> Bounds<'a> {
         end: &[],
     };
 
-    /// Bounds from their two ends.
+    /// Creates bounds from a start and an end.
     pub fn new(start: &'a [u8], end: &'a [u8]) -> Bounds<'a> {
         Bounds { start, end }
     }
 
-    /// Whether no routing key lies in the range.
+    /// Returns whether the range contains no routing key.
     pub fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.start >= self.end
     }
 
-    /// Whether a point of the space lies in the range; for keys, ask by their kind instead.
+    /// Returns whether the range contains a routing key. For user keys, use the method for their
+    /// kind.
     pub fn contains(&self, point: &[u8]) -> bool {
         self.start <= point && (self.end.is_empty() || point < self.end)
     }
 
-    /// Whether a raw key without keyspace belongs here: raw(start) ≤ key < raw(end).
+    /// Returns whether the range contains a raw key without a keyspace: raw(start) ≤ key <
+    /// raw(end).
     pub fn contains_raw(&self, key: &[u8]) -> bool {
-        // x with a zero byte appended is the least key above x: "at or above" it is "above x".
+        // x with a zero byte appended is the smallest key above x, so `>=` that key equals `> x`.
         let above_start = if memcomparable::is_encoding(self.start) {
             self.start < key
         } else {
@@ -73,14 +74,15 @@ impl<'a> Bounds<'a> {
         above_start && below_end
     }
 
-    /// Whether any other key belongs here, given as the user key: its encoding is looked for.
+    /// Returns whether the range contains the encoding of a user key. Use this for all keys except
+    /// raw keys without a keyspace.
     pub fn contains_encoded(&self, user_key: &[u8]) -> bool {
         let is_below = |bound| memcomparable::compare(user_key, bound).is_lt();
         !is_below(self.start) && (self.end.is_empty() || is_below(self.end))
     }
 
-    /// Whether a key belongs here that is given as an asker of this kind gives it to placement:
-    /// plain from a raw asker, encoded from one that decodes.
+    /// Returns whether the range contains a key in the form that this kind of caller sends to
+    /// placement: plain from a raw client, encoded from one that decodes bounds.
     pub fn contains_as(&self, asker: Asker, key: &[u8]) -> bool {
         match asker {
             Asker::Stored | Asker::Encoded => self.contains(key),
@@ -88,14 +90,14 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    /// The bounds as an asker has to see them; `None` if the range is empty in its view.
+    /// Returns the bounds in a caller's view, or `None` if the range is empty in that view.
     pub fn seen_by(&self, asker: Asker) -> Option<OwnedBounds> {
         let seen = OwnedBounds {
             start: see(asker, self.start),
             end: see(asker, self.end),
         };
-        // Below the encoding of the empty key there is no encoding, so "from the first key on" is
-        // "from there on" for the question whether anything lies in the range.
+        // No encoding sorts below that of the empty key, so the emptiness check treats an unbounded
+        // start as that encoding.
         let first = match asker {
             Asker::Encoded if self.start.is_empty() => &memcomparable::encode(&[]),
             Asker::Encoded | Asker::Raw | Asker::Stored => &seen.start,
@@ -103,12 +105,13 @@ impl<'a> Bounds<'a> {
         (!Bounds::new(first, &seen.end).is_empty()).then_some(seen)
     }
 
-    /// Whether the two ranges have a routing key in common.
+    /// Returns whether the two ranges have a routing key in common.
     pub fn overlaps(&self, other: &Bounds<'_>) -> bool {
         !self.intersection(other).is_empty()
     }
 
-    /// What the two ranges have in common; empty ([`Bounds::is_empty`]) if that is nothing.
+    /// Returns the intersection of the two ranges, which is empty ([`Bounds::is_empty`]) if they
+    /// are disjoint.
     pub fn intersection<'b>(&self, other: &Bounds<'b>) -> Bounds<'b>
     where
         'a: 'b,
@@ -123,20 +126,21 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    /// Whether every routing key of the other range lies in this one.
+    /// Returns whether this range contains every routing key of `other`.
     pub fn encloses(&self, other: &Bounds<'_>) -> bool {
         let end_fits = self.end.is_empty() || (!other.end.is_empty() && other.end <= self.end);
         self.start <= other.start && end_fits
     }
 
-    /// Whether a region with these bounds can be split at a boundary: it lies strictly inside.
+    /// Returns whether `boundary` is strictly inside the range, so that a region can be split
+    /// there.
     pub fn can_split_at(&self, boundary: &RoutingKey) -> bool {
         self.start < boundary.as_bytes() && self.contains(boundary.as_bytes())
     }
 }
 
 impl OwnedBounds {
-    /// The same bounds, borrowed.
+    /// Borrows the bounds.
     pub fn as_bounds(&self) -> Bounds<'_> {
         Bounds {
             start: &self.start,
@@ -145,7 +149,8 @@ impl OwnedBounds {
     }
 }
 
-/// `[start, end)` with printable bytes as they are, others as `\xNN`; no end is `∞`.
+/// Formats the range as `[start, end)`, with unprintable bytes as `\xNN` and an unbounded end as
+/// `∞`.
 impl fmt::Display for Bounds<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}, ", self.start.escape_ascii())?;
@@ -163,7 +168,7 @@ impl fmt::Debug for Bounds<'_> {
     }
 }
 
-/// One boundary in an asker's view.
+/// Converts one boundary into a caller's view.
 fn see(asker: Asker, boundary: &[u8]) -> Vec<u8> {
     if boundary.is_empty() {
         return Vec::new();

@@ -1,13 +1,13 @@
 //! The boundaries that exist from bootstrap on and are never merged away.
 //!
-//! Released clients loop, or stop early, in a scan without a boundary at or above the scan's end.
-//! So the edges of the keyspace DEFAULT (id 0) are boundaries, raw and transactional, and so is a
-//! sentinel near the end of the space.
+//! Released clients loop or stop early if a scan has no boundary at or above its end. The raw and
+//! transactional edges of the keyspace DEFAULT (ID 0) are therefore boundaries, as is a sentinel
+//! near the end of the key space.
 
 use crate::bounds::OwnedBounds;
 use crate::routing::RoutingKey;
 
-/// User keys at whose encodings the boundaries lie, in order.
+/// The user keys whose encodings are the boundaries, in order.
 const EDGES: [&[u8]; 5] = [
     b"r\x00\x00\x00",
     b"r\x00\x00\x01",
@@ -16,7 +16,7 @@ const EDGES: [&[u8]; 5] = [
     &[0xFF; 8],
 ];
 
-/// Names for people, in the order of [`EDGES`].
+/// Display names, in the order of [`EDGES`].
 const NAMES: [&str; 5] = [
     "<raw keyspace 0>",
     "<end of raw keyspace 0>",
@@ -33,12 +33,12 @@ pub fn edge_name(boundary: &[u8]) -> Option<&'static str> {
     Some(NAMES[position])
 }
 
-/// The boundaries, in order.
+/// Returns the bootstrap boundaries, in order.
 pub fn bootstrap_edges() -> [RoutingKey; 5] {
     EDGES.map(RoutingKey::of_encoded)
 }
 
-/// The bounds of the six regions between them, in order; they tile the whole space.
+/// Returns the bounds of the six initial regions, in order. They cover the whole key space.
 pub fn bootstrap_regions() -> [OwnedBounds; 6] {
     let [a, b, c, d, e] = bootstrap_edges().map(RoutingKey::into_bytes);
     let bounds = |start: &[u8], end: &[u8]| OwnedBounds {
@@ -55,7 +55,7 @@ pub fn bootstrap_regions() -> [OwnedBounds; 6] {
     ]
 }
 
-/// Whether a stored boundary is one of them.
+/// Returns whether a stored boundary is a bootstrap boundary.
 pub fn is_bootstrap_edge(boundary: &[u8]) -> bool {
     bootstrap_edges()
         .iter()

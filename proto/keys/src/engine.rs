@@ -1,30 +1,30 @@
-//! Where things stand in the one LSM tree of a store.
+//! The key layout of a store's single LSM tree.
 //!
-//! The first byte of an engine key says what stands there ([`Kind`]). Kinds never meet: raw data
-//! without keyspace, raw data of keyspaces and transactional data are ranges of their own, so the
-//! data of a region is a handful of ranges ([`region_ranges`]), one of each kind.
+//! The first byte of an engine key identifies its [`Kind`]. Kinds never overlap: raw data without a
+//! keyspace, raw data of keyspaces and transactional data each have their own ranges. A region's
+//! data therefore consists of one range per kind ([`region_ranges`]).
 //!
-//! | first byte | then |
+//! | first byte | rest of the key: value |
 //! | --- | --- |
-//! | `b` | a transactional key and a transaction: the long value that this one wrote |
-//! | `g` | a transactional key and a transaction: its long value has been replaced |
-//! | `h` | kept free, for a history of raw keys |
-//! | `k` | a raw key under the prefix of its keyspace |
+//! | `b` | a transactional key and a transaction: the long value that the transaction wrote |
+//! | `g` | a transactional key and a transaction: a marker that its long value was replaced |
+//! | `h` | reserved for a history of raw keys |
+//! | `k` | a raw key with its keyspace prefix |
 //! | `l` | a transactional key: its lock |
-//! | `m` | region id (8 bytes, big-endian, 0 for the store itself), what it is (1 byte) |
+//! | `m` | region id (8 bytes, big-endian, 0 for the store itself), record type (1 byte) |
 //! | `p` | a raw key without keyspace: its lock |
 //! | `q` | a raw key without keyspace: the record of the transaction whose primary key it is |
 //! | `r` | a raw key without keyspace |
 //! | `v` | a transactional key: its newest committed version |
-//! | `w` | a transactional key and a transaction: what became of this one there |
+//! | `w` | a transactional key and a transaction: the transaction's outcome on that key |
 //!
-//! "A key and a transaction" is the key, encoded, and the transaction's start timestamp, inverted (8
-//! bytes, big-endian). The key is encoded because what stands behind it needs an end that sorts;
-//! younger transactions come first. Transactional keys stand under the prefix of their keyspace, if
-//! any, so a key `x\0\0\0k` without keyspace is the key `k` of keyspace 0.
+//! "A key and a transaction" is the encoded key followed by the transaction's inverted start
+//! timestamp (8 bytes, big-endian). The encoding terminates the key without changing its order, and
+//! the inversion sorts younger transactions first. Transactional keys include their keyspace
+//! prefix, if any, so the key `x\0\0\0k` without a keyspace is the key `k` of keyspace 0.
 //!
-//! What a decision about a key and a transaction needs stands at keys that can be named beforehand:
-//! the lock, the newest version, and what became of the transaction. No decision has to search.
+//! A decision about a key and a transaction needs only point lookups, never a search: the lock, the
+//! newest version and the transaction's outcome all have engine keys that are known in advance.
 
 mod transactional;
 
@@ -34,19 +34,19 @@ use crate::routing::RoutingKey;
 
 pub use transactional::{body, gone, lock, newest, past, records, user_key_and_start};
 
-/// What stands at an engine key: its first byte.
+/// The kind of an engine key, stored as its first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
     /// A long value of a transactional key.
     Body = b'b',
-    /// Until when a long value was the newest.
+    /// The time at which a long value was replaced.
     Gone = b'g',
     /// Raw data of a keyspace.
     KeyspaceRaw = b'k',
     /// The lock of a transactional key.
     Lock = b'l',
-    /// What the store itself remembers.
+    /// The store's own metadata.
     Meta = b'm',
     /// The lock of a raw key without keyspace.
     RawLock = b'p',
@@ -56,7 +56,7 @@ pub enum Kind {
     Raw = b'r',
     /// The newest committed version of a transactional key.
     Newest = b'v',
-    /// What became of a transaction on a key, if the newest version does not say it.
+    /// A transaction's outcome on a key, unless the newest version records it.
     Past = b'w',
 }
 
@@ -74,7 +74,7 @@ impl Kind {
         Kind::Past,
     ];
 
-    /// The kind of an engine key; `None` if there is no such kind, or the key is empty.
+    /// Returns the kind of an engine key, or `None` if the key is empty or its kind is unknown.
     pub fn of(engine_key: &[u8]) -> Option<Kind> {
         match engine_key.first()? {
             b'b' => Some(Kind::Body),
@@ -91,7 +91,7 @@ impl Kind {
         }
     }
 
-    /// The range of everything of this kind.
+    /// Returns the range of all engine keys of this kind.
     pub fn range(self) -> EngineRange {
         let first = self as u8;
         EngineRange {
@@ -111,34 +111,33 @@ pub struct EngineRange {
 }
 
 impl EngineRange {
-    /// Whether an engine key lies in the range.
+    /// Returns whether the range contains an engine key.
     pub fn contains(&self, engine_key: &[u8]) -> bool {
         self.start.as_slice() <= engine_key && engine_key < self.end.as_slice()
     }
 }
 
-/// Where a raw key without keyspace stands.
+/// Returns the engine key of a raw key without a keyspace.
 pub fn raw(key: &[u8]) -> Vec<u8> {
     tagged(Kind::Raw, key)
 }
 
-/// Where the lock of a raw key stands.
+/// Returns the engine key of a raw key's lock.
 pub fn raw_lock(key: &[u8]) -> Vec<u8> {
     tagged(Kind::RawLock, key)
 }
 
-/// Where the record of the transaction stands that has this raw key as its primary.
+/// Returns the engine key of the transaction record whose primary is this raw key.
 pub fn raw_record(key: &[u8]) -> Vec<u8> {
     tagged(Kind::RawRecord, key)
 }
 
-/// Where a raw key stands that carries the prefix of its keyspace.
+/// Returns the engine key of a raw key that includes its keyspace prefix.
 pub fn keyspace_raw(prefixed_key: &[u8]) -> Vec<u8> {
     tagged(Kind::KeyspaceRaw, prefixed_key)
 }
 
-/// The user key of raw data, with or without keyspace, of a lock or of a newest version; `None` for
-/// other kinds.
+/// Returns the user key in an engine key, or `None` for metadata and per-transaction records.
 pub fn user_key(engine_key: &[u8]) -> Option<&[u8]> {
     match Kind::of(engine_key)? {
         Kind::Raw
@@ -151,22 +150,22 @@ pub fn user_key(engine_key: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// What is remembered about a region beside its data.
+/// The type of a region's metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum RegionMeta {
-    /// Its id, bounds, epoch and peers.
+    /// The region's ID, bounds, epoch and peers.
     Descriptor = 1,
-    /// What its state machine carries on beside data, such as its time.
+    /// The state machine's state other than its data, such as its time.
     ApplyState = 2,
 }
 
-/// Where something about a region stands. The region's id is never 0.
+/// Returns the engine key of a region's metadata record. The region ID is never 0.
 pub fn region_meta(region_id: u64, what: RegionMeta) -> [u8; 10] {
     meta(region_id, what as u8)
 }
 
-/// The region and the thing about it that stand at an engine key; `None` if it is another key.
+/// Parses the engine key of a region's metadata record. Returns `None` for any other key.
 pub fn parse_region_meta(engine_key: &[u8]) -> Option<(u64, RegionMeta)> {
     let (&[kind], rest) = engine_key.split_first_chunk::<1>()?;
     let (id, what) = rest.split_first_chunk::<8>()?;
@@ -179,7 +178,7 @@ pub fn parse_region_meta(engine_key: &[u8]) -> Option<(u64, RegionMeta)> {
     (kind == Kind::Meta as u8 && id != 0).then_some((id, what))
 }
 
-/// Everything that is remembered about a region beside its data.
+/// Returns the range of all metadata records of a region.
 pub fn region_meta_range(region_id: u64) -> EngineRange {
     EngineRange {
         start: meta(region_id, 0).to_vec(),
@@ -187,8 +186,8 @@ pub fn region_meta_range(region_id: u64) -> EngineRange {
     }
 }
 
-/// The range of one kind of data of a region with these stored bounds; `None` if it can hold no
-/// key. For [`Kind::Meta`] there is none.
+/// Returns the range of one kind of data of a region with these stored bounds. Returns `None` if
+/// the range can hold no key, and for [`Kind::Meta`].
 pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     let seen = match kind {
         Kind::Meta => return None,
@@ -212,7 +211,7 @@ pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     })
 }
 
-/// The ranges that hold the data of a region with these stored bounds, in order.
+/// Returns the ranges that hold the data of a region with these stored bounds, in order.
 pub fn region_ranges(bounds: &Bounds<'_>) -> Vec<EngineRange> {
     Kind::DATA
         .iter()
@@ -220,9 +219,9 @@ pub fn region_ranges(bounds: &Bounds<'_>) -> Vec<EngineRange> {
         .collect()
 }
 
-/// The boundary before the key that stands at an engine key: where a region is split so that this
-/// key is the first of the part above. Everything about a key stays together. `None` for keys that
-/// no region holds.
+/// Returns the boundary at which to split a region so that this engine key's user key starts the
+/// upper part. All records of a user key stay together. Returns `None` for keys that no region
+/// holds.
 pub fn boundary_before(engine_key: &[u8]) -> Option<RoutingKey> {
     let (kind, key) = (Kind::of(engine_key)?, engine_key.get(1..)?);
     match kind {
@@ -236,7 +235,7 @@ pub fn boundary_before(engine_key: &[u8]) -> Option<RoutingKey> {
     }
 }
 
-/// A key behind its kind.
+/// Prefixes a key with its kind.
 fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
     let mut engine_key = Vec::with_capacity(key.len() + 1);
     engine_key.push(kind as u8);
@@ -244,7 +243,7 @@ fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
     engine_key
 }
 
-/// A key of [`Kind::Meta`].
+/// Builds a key of [`Kind::Meta`].
 fn meta(id: u64, what: u8) -> [u8; 10] {
     let mut engine_key = [0; 10];
     engine_key[0] = Kind::Meta as u8;
@@ -253,10 +252,10 @@ fn meta(id: u64, what: u8) -> [u8; 10] {
     engine_key
 }
 
-/// Decodes a bound in the encoded view; no bound stays no bound.
+/// Decodes a bound in the encoded view. An empty bound stays empty.
 ///
-/// An end that is the encoding of the empty key would decode to "no bound". It cannot occur:
-/// nothing lies below it, so the range is empty in the encoded view and was left out.
+/// An end equal to the encoding of the empty key would decode to "unbounded". This cannot occur: no
+/// encoding sorts below it, so such a range is empty in the encoded view and was already omitted.
 fn decode_bound(bound: &[u8]) -> Vec<u8> {
     if bound.is_empty() {
         return Vec::new();

@@ -1,26 +1,29 @@
-//! Keys of TinyKV: what regions partition, how keys are encoded, and where they stand in the LSM.
+//! TinyKV's keys: the space that regions partition, the key encoding, and the layout of the LSM
+//! tree.
 //!
-//! Three kinds of keys are told apart, and no other crate encodes or compares their bounds.
+//! There are three kinds of keys. No other crate encodes or compares their bounds.
 //!
-//! * A *user key* is what an asker names in a request: a raw key as it is, or a key under the
-//!   prefix of its keyspace ([`prefixed_key`]), or a transactional key.
-//! * A *routing key* ([`RoutingKey`]) is a point of the space that regions partition. A raw key
-//!   without keyspace is its own routing key; everything else is routed by its memcomparable
-//!   encoding ([`memcomparable`]). Both share one space, so a boundary may be plain or an
-//!   encoding, and [`Bounds`] shows it to each kind of asker as that asker has to see it.
-//! * An *engine key* is where something stands in the LSM tree of a store ([`engine`]); its first
-//!   byte says what kind of thing it is.
+//! * A *user key* is the key in a client's request: a plain raw key, a key with its keyspace prefix
+//!   ([`prefixed_key`]), or a transactional key.
+//! * A *routing key* ([`RoutingKey`]) is a point in the space that regions partition. A raw key
+//!   without a keyspace is its own routing key; all other keys are routed by their memcomparable
+//!   encoding ([`memcomparable`]). Both share one space, so a boundary may be plain or encoded, and
+//!   [`Bounds`] converts it into the view that each kind of client needs.
+//! * An *engine key* is a key in a store's LSM tree ([`engine`]). Its first byte identifies the
+//!   kind of record.
 //!
 //! # The three views of a boundary
 //!
-//! A boundary `x` is stored as it was cut. To askers that decode bounds it is shown as *up(x)*,
-//! the nearest valid encoding at or above it ([`memcomparable::ceiling`]): no encoded key changes
-//! its region by that, and the bound can always be decoded. To raw askers without keyspace it is
-//! shown as *raw(x)* ([`RoutingKey::cut_before_raw`]), which is `x` with a zero byte appended if
-//! `x` happens to be a valid encoding: what such an asker continues from is then never mistaken
-//! for an encoding. Empty bounds stay empty. A raw key `k` lies in the region from `a` to `b` if
-//! and only if raw(a) ≤ k < raw(b), an encoded key `e` if and only if up(a) ≤ e < up(b). A region
-//! may be empty in one of the views; it is then left out of lists for that asker.
+//! A boundary `x` is stored exactly as the split chose it. Clients that decode bounds see *up(x)*,
+//! the nearest valid encoding at or above it ([`memcomparable::ceiling`]). This moves no encoded
+//! key to another region, and the bound can always be decoded. Raw clients without a keyspace see
+//! *raw(x)* ([`RoutingKey::cut_before_raw`]), which is `x` with a zero byte appended if `x` happens
+//! to be a valid encoding. The key from which such a client resumes is then never mistaken for an
+//! encoding. Empty bounds stay empty.
+//!
+//! The region from `a` to `b` contains a raw key `k` if and only if raw(a) ≤ k < raw(b), and an
+//! encoded key `e` if and only if up(a) ≤ e < up(b). A region that is empty in one view is omitted
+//! from the lists for clients with that view.
 //!
 //! The crate has no dependencies and allocates only what it returns.
 

@@ -1,27 +1,27 @@
-//! How long keys and values may be.
+//! Size limits of keys and values.
 
 use std::error::Error;
 use std::fmt;
 
-/// Longest user key in bytes, without the prefix of its keyspace.
+/// Maximum length of a user key in bytes, excluding its keyspace prefix.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
 
-/// Longest value in bytes.
+/// Maximum length of a value in bytes.
 pub const VALUE_BYTES_MAX: usize = 8 << 20;
 
-/// A key or value that no request may carry.
+/// A key or value that violates the size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitError {
-    /// A key without bytes.
+    /// An empty key.
     EmptyKey,
     /// A key longer than [`KEY_BYTES_MAX`].
     KeyTooLong {
-        /// Its length.
+        /// The key's length in bytes.
         bytes: usize,
     },
     /// A value longer than [`VALUE_BYTES_MAX`].
     ValueTooLong {
-        /// Its length.
+        /// The value's length in bytes.
         bytes: usize,
     },
 }
@@ -45,7 +45,7 @@ impl fmt::Display for LimitError {
 
 impl Error for LimitError {}
 
-/// Refuses an empty key and one that is too long.
+/// Rejects a key that is empty or too long.
 pub fn check_key(key: &[u8]) -> Result<(), LimitError> {
     match key.len() {
         0 => Err(LimitError::EmptyKey),
@@ -54,7 +54,7 @@ pub fn check_key(key: &[u8]) -> Result<(), LimitError> {
     }
 }
 
-/// Refuses a value that is too long; an empty one is fine.
+/// Rejects a value that is too long. An empty value is allowed.
 pub fn check_value(value: &[u8]) -> Result<(), LimitError> {
     match value.len() {
         0..=VALUE_BYTES_MAX => Ok(()),

@@ -1,4 +1,4 @@
-//! The memcomparable encoding: byte strings to byte strings, in the same order, self-terminating.
+//! The memcomparable encoding of byte strings, which preserves their order and is self-terminating.
 //!
 //! A key is cut into groups of 8 bytes. Every full group is followed by the marker `FF`. A last
 //! group of 0 to 7 bytes is always present; it is padded with zeros to 8 and followed by `FF`
@@ -16,10 +16,10 @@ const ENCODED_GROUP: usize = GROUP + 1;
 /// The marker of a full group: another one follows.
 const FULL: u8 = 0xFF;
 
-/// The smallest marker there is: that of an empty last group.
+/// The smallest valid marker: that of an empty last group.
 const EMPTY: u8 = FULL - GROUP as u8;
 
-/// Length of the encoding of a key of `length` bytes.
+/// Returns the length of the encoding of a key of `length` bytes.
 pub const fn encoded_len(length: usize) -> usize {
     (length / GROUP + 1) * ENCODED_GROUP
 }
@@ -31,7 +31,7 @@ pub fn encode(key: &[u8]) -> Vec<u8> {
     encoding
 }
 
-/// Encodes a key at the end of `out`.
+/// Appends the encoding of a key to `out`.
 pub fn encode_into(key: &[u8], out: &mut Vec<u8>) {
     let (groups, last) = key.as_chunks::<GROUP>();
     for group in groups {
@@ -41,7 +41,7 @@ pub fn encode_into(key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&last_group(last));
 }
 
-/// How the encoding of a key compares with some bytes. It stops at the first group that differs.
+/// Compares the encoding of `key` with `bytes`, stopping at the first group that differs.
 pub fn compare(key: &[u8], mut bytes: &[u8]) -> Ordering {
     let (groups, last) = key.as_chunks::<GROUP>();
     for group in groups {
@@ -61,15 +61,16 @@ pub fn decode(encoding: &[u8]) -> Option<Vec<u8>> {
     walk(encoding, |part| key.extend_from_slice(part)).then_some(key)
 }
 
-/// Whether the bytes are exactly the encoding of some key.
+/// Returns whether the bytes are exactly the encoding of some key.
 pub fn is_encoding(bytes: &[u8]) -> bool {
     walk(bytes, |_| ())
 }
 
-/// The nearest valid encoding at or above `bytes`: *up* of a boundary. It always exists.
+/// Returns the nearest valid encoding at or above `bytes`, which always exists. This is *up* of a
+/// boundary.
 ///
-/// Empty bytes are below every encoding, so they give the encoding of the empty key. A bound that
-/// is empty because it means "no bound" must not come here; [`crate::Bounds`] sees to that.
+/// Empty bytes sort below every encoding, so they yield the encoding of the empty key. Do not pass
+/// an empty bound that means "unbounded"; [`crate::Bounds`] handles that case.
 pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
     let mut above = Vec::with_capacity(encoded_len(bytes.len()));
     let mut rest = bytes;
@@ -81,19 +82,19 @@ pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
         // The smallest marker these 8 bytes can have: all trailing zeros are padding.
         let smallest = FULL - trailing_zeros(&group);
         let marker = match tail {
-            // Nothing after the group, so any marker is above; or a marker too small to be valid.
+            // The marker is missing or too small, so the smallest valid one is above the input.
             [] => smallest,
             [marker, ..] if *marker < smallest => smallest,
-            // A full group: what follows decides.
+            // A full group: continue with the next one.
             [FULL, after @ ..] => {
                 above.extend_from_slice(&group);
                 above.push(FULL);
                 rest = after;
                 continue;
             }
-            // A valid end of an encoding, and here the bytes end, too.
+            // The input ends with a valid marker, so it is already an encoding.
             [marker] => *marker,
-            // Bytes behind a valid end are above it: the next marker up is the nearest.
+            // Trailing bytes sort above the encoding that ends here, so use the next higher marker.
             [marker, ..] => marker + 1,
         };
         above.extend_from_slice(&group);
@@ -105,7 +106,7 @@ pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The last group of an encoding; `last` has at most 7 bytes.
+/// Builds the last group of an encoding; `last` has at most 7 bytes.
 fn last_group(last: &[u8]) -> [u8; ENCODED_GROUP] {
     let mut group = [0; ENCODED_GROUP];
     group[..last.len()].copy_from_slice(last);
@@ -113,12 +114,12 @@ fn last_group(last: &[u8]) -> [u8; ENCODED_GROUP] {
     group
 }
 
-/// How many bytes at the end of a group are zero.
+/// Counts the zero bytes at the end of a group.
 fn trailing_zeros(group: &[u8; GROUP]) -> u8 {
     group.iter().rev().take_while(|byte| **byte == 0).count() as u8
 }
 
-/// Goes over the groups and hands out their payload; whether the bytes are a valid encoding.
+/// Passes each group's payload to `payload`, and returns whether the bytes are a valid encoding.
 fn walk(bytes: &[u8], mut payload: impl FnMut(&[u8])) -> bool {
     let (groups, []) = bytes.as_chunks::<ENCODED_GROUP>() else {
         return false;

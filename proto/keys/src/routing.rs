@@ -1,34 +1,35 @@
-//! Points of the space that regions partition, and how user keys get there.
+//! Routing keys, and their derivation from user keys.
 
 use std::fmt;
 
 use crate::memcomparable;
 
-/// A point of the space that regions partition: a boundary, or where a key is routed.
+/// A point in the space that regions partition: a boundary, or the position of a key.
 ///
-/// It is bytes, compared as bytes. As a boundary it may be any bytes; empty means "no bound" and
-/// is not a routing key. Only the constructors here make one from a user key.
+/// Routing keys are compared bytewise. A boundary may be any bytes; empty means unbounded and is
+/// not a routing key. Only these constructors derive a routing key from a user key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RoutingKey(Vec<u8>);
 
 impl RoutingKey {
-    /// A boundary as it is stored, or a routing key as an asker with a codec sent it.
+    /// Wraps a stored boundary, or a routing key that a client has already encoded.
     pub fn from_stored(bytes: impl Into<Vec<u8>>) -> RoutingKey {
         RoutingKey(bytes.into())
     }
 
-    /// Where a key is routed that is not a raw key without keyspace: a key under the prefix of its
-    /// keyspace, or a transactional key.
+    /// Returns the routing key of a transactional key, or of a key with a keyspace prefix.
     ///
-    /// It is also the boundary that a region is split at before this key.
+    /// The result is also the boundary at which a region is split before this key.
     pub fn of_encoded(user_key: &[u8]) -> RoutingKey {
         RoutingKey(memcomparable::encode(user_key))
     }
 
-    /// The boundary at which a region is split before a raw key without keyspace: *raw(key)*.
+    /// Returns the boundary at which a region is split before a raw key without a keyspace:
+    /// *raw(key)*.
     ///
-    /// It is the key itself, with a zero byte appended if the key happens to be a valid encoding,
-    /// so that the boundary is never one. (Such a key is then the last one before the boundary.)
+    /// The boundary is the key itself. If the key happens to be a valid encoding, a zero byte is
+    /// appended so that the boundary is not one. (Such a key is then the last one before the
+    /// boundary.)
     pub fn cut_before_raw(key: &[u8]) -> RoutingKey {
         let mut bytes = Vec::with_capacity(key.len() + 1);
         bytes.extend_from_slice(key);
@@ -38,12 +39,12 @@ impl RoutingKey {
         RoutingKey(bytes)
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The bytes, given away.
+    /// Converts the routing key into its bytes.
     pub fn into_bytes(self) -> Vec<u8> {
         self.0
     }
@@ -55,14 +56,14 @@ impl AsRef<[u8]> for RoutingKey {
     }
 }
 
-/// Printable bytes as they are, others as `\xNN`.
+/// Formats the key with unprintable bytes as `\xNN`.
 impl fmt::Display for RoutingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.escape_ascii().fmt(f)
     }
 }
 
-/// What the keys of a keyspace are for.
+/// The kind of keys in a keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyspaceMode {
     /// Raw keys; their prefix begins with `r`.
@@ -71,13 +72,13 @@ pub enum KeyspaceMode {
     Transactional,
 }
 
-/// The keyspace of TinyKV's own short-lived records, such as the cursors of Redis's `SCAN`. It is the last there
-/// can be, and no client is given it.
+/// The keyspace of TinyKV's own short-lived records, such as the cursors of Redis's `SCAN`. It has
+/// the highest possible ID and is never assigned to a client.
 pub const INTERNAL_KEYSPACE: u32 = 0xFF_FFFF;
 
-/// The four bytes at the head of every key of a keyspace: the mode and the id, big-endian.
+/// Returns the four-byte prefix of every key in a keyspace: the mode and the big-endian ID.
 ///
-/// `None` if the id needs more than three bytes.
+/// Returns `None` if the ID needs more than three bytes.
 pub fn keyspace_prefix(mode: KeyspaceMode, keyspace: u32) -> Option<[u8; 4]> {
     let [0, high, middle, low] = keyspace.to_be_bytes() else {
         return None;
@@ -89,7 +90,7 @@ pub fn keyspace_prefix(mode: KeyspaceMode, keyspace: u32) -> Option<[u8; 4]> {
     Some([mode, high, middle, low])
 }
 
-/// A key under the prefix of its keyspace; `None` if the id needs more than three bytes.
+/// Adds the keyspace prefix to a key. Returns `None` if the ID needs more than three bytes.
 pub fn prefixed_key(mode: KeyspaceMode, keyspace: u32, key: &[u8]) -> Option<Vec<u8>> {
     let prefix = keyspace_prefix(mode, keyspace)?;
     Some([&prefix, key].concat())

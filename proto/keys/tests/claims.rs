@@ -198,7 +198,7 @@ proptest! {
         let holders = |holds: &dyn Fn(&Bounds<'_>) -> bool| regions.iter().filter(|r| holds(r)).count();
         prop_assert_eq!(holders(&|region| region.contains_raw(&key)), 1);
         prop_assert_eq!(holders(&|region| region.contains_encoded(&key)), 1);
-        // The same through the bounds that askers see.
+        // The same property, checked on the bounds that clients see.
         let encoding = memcomparable::encode(&key);
         for (asker, key) in [(Asker::Raw, &key), (Asker::Encoded, &encoding)] {
             let seen = holders(&|region| {

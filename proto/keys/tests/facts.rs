@@ -63,7 +63,7 @@ fn bootstrap_regions_tile_the_space_at_the_edges() {
     assert!(!is_bootstrap_edge(b"r\0\0\0"));
 }
 
-/// Everybody sees all six regions from the start: none is empty in any view.
+/// All six initial regions are non-empty in every view.
 #[test]
 fn bootstrap_regions_are_seen_by_everybody() {
     for region in bootstrap_regions() {

@@ -1,24 +1,25 @@
-//! Where the records of a transactional key stand.
+//! The engine keys of a transactional key's records.
 
 use super::{Kind, tagged};
 use crate::memcomparable;
 
-/// Where the lock of a transactional key stands.
+/// Returns the engine key of a transactional key's lock.
 pub fn lock(user_key: &[u8]) -> Vec<u8> {
     tagged(Kind::Lock, user_key)
 }
 
-/// Where the newest committed version of a transactional key stands.
+/// Returns the engine key of a transactional key's newest committed version.
 pub fn newest(user_key: &[u8]) -> Vec<u8> {
     tagged(Kind::Newest, user_key)
 }
 
-/// Where it stands what became of a transaction on a key.
+/// Returns the engine key of a transaction's outcome on a key.
 pub fn past(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     of_transaction(Kind::Past, user_key, start_timestamp)
 }
 
-/// [`lock`], [`newest`] and [`past`], which are looked up together, in a buffer that is used again.
+/// Builds the keys of [`lock`], [`newest`] and [`past`], which are looked up together, in a
+/// reusable buffer.
 pub fn records<'a>(
     user_key: &[u8],
     start_timestamp: u64,
@@ -37,18 +38,18 @@ pub fn records<'a>(
     [lock, newest, past]
 }
 
-/// Where the long value stands that a transaction wrote.
+/// Returns the engine key of the long value that a transaction wrote.
 pub fn body(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     of_transaction(Kind::Body, user_key, start_timestamp)
 }
 
-/// Where it stands until when a transaction's long value was the newest.
+/// Returns the engine key that records when a transaction's long value was replaced.
 pub fn gone(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     of_transaction(Kind::Gone, user_key, start_timestamp)
 }
 
-/// The user key and the start timestamp of what stands by transaction; `None` for other kinds and
-/// for bytes that are not one.
+/// Parses the user key and the start timestamp of a per-transaction record. Returns `None` for
+/// other kinds and for malformed keys.
 pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
     match Kind::of(engine_key)? {
         Kind::Past | Kind::Body | Kind::Gone => {
@@ -68,7 +69,7 @@ pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
     }
 }
 
-/// An encoded key behind its kind, and an inverted start timestamp.
+/// Concatenates the kind, the encoded key and the inverted start timestamp.
 fn of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
     let mut engine_key = Vec::with_capacity(of_transaction_len(user_key));
     push_of_transaction(kind, user_key, start_timestamp, &mut engine_key);
