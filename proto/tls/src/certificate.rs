@@ -1,4 +1,4 @@
-//! The few facts of a certificate that TinyKV acts on.
+//! The certificate fields that TinyKV uses.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,19 +8,20 @@ use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
 /// The organizational unit (`OU`) that marks the certificate of a store or a placement member.
 pub const PROCESS_UNIT: &str = "tinykv-process";
 
-/// The last second that a date with four digits for the year can name.
+/// The Unix time of the last second with a four-digit year.
 const SECONDS_MAX: i64 = 253_402_300_799;
 
 /// The subject and validity of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// Its common name, or else its first DNS name. Empty if it has neither, or several common names.
+    /// The common name, or else the first DNS name. Empty if the certificate has neither, or has
+    /// several common names.
     pub name: String,
-    /// Whether its subject has the unit [`PROCESS_UNIT`].
+    /// Whether the subject has the unit [`PROCESS_UNIT`].
     pub is_process: bool,
-    /// The start of its validity.
+    /// The start of the validity period.
     pub not_before: SystemTime,
-    /// The end of its validity.
+    /// The end of the validity period.
     pub not_after: SystemTime,
 }
 

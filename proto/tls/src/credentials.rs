@@ -1,4 +1,4 @@
-//! How a client or a process shows who it is, and the connections that it makes.
+//! The credentials of a client or process, and the connections that use them.
 
 use std::io;
 use std::pin::Pin;
@@ -32,12 +32,12 @@ pub struct Channel {
 #[derive(Clone, Debug)]
 struct Connector {
     tls: Tls,
-    /// Whether a server that speaks no TLS is spoken to without.
+    /// Whether to fall back to plaintext if the server does not support TLS.
     falls_back: bool,
 }
 
 impl Credentials {
-    /// TLS; the identity is the name in the certificate.
+    /// Creates TLS credentials whose identity is the name in the certificate.
     pub fn certificate(tls: Tls) -> Credentials {
         Credentials {
             connector: Some(Connector {
@@ -48,8 +48,8 @@ impl Credentials {
         }
     }
 
-    /// TLS where the server speaks it, for the time in which a cluster moves to TLS. This does not protect
-    /// against an attacker who can change traffic.
+    /// Creates credentials that use TLS only if the server supports it, for migrating a cluster to
+    /// TLS. This does not protect against an attacker who can modify traffic.
     pub fn opportunistic(tls: Tls) -> Credentials {
         Credentials {
             connector: Some(Connector {
@@ -60,16 +60,16 @@ impl Credentials {
         }
     }
 
-    /// TLS, and a user's password.
+    /// Creates TLS credentials with a user's password.
     pub fn password(tls: Tls, user: &str, password: &str) -> Credentials {
         let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
         Credentials::authorized(tls, format!("Basic {encoded}")).expect("Base64 fits a header")
     }
 
-    /// TLS, and a token, which names its user.
+    /// Creates TLS credentials with a token, which identifies its user.
     ///
     /// # Errors
-    /// The text cannot be a token.
+    /// Fails if the text has characters that are invalid in a token.
     pub fn token(tls: Tls, token: &str) -> Result<Credentials, TlsError> {
         Credentials::authorized(tls, format!("Bearer {}", token.trim()))
     }
@@ -83,20 +83,20 @@ impl Credentials {
         })
     }
 
-    /// The certificates, if TLS is spoken.
+    /// Returns the TLS configuration, if TLS is enabled.
     pub fn tls(&self) -> Option<&Tls> {
         self.connector.as_ref().map(|connector| &connector.tls)
     }
 
-    /// The value of HTTP's header `authorization`.
+    /// Returns the value of the HTTP `authorization` header.
     pub fn authorization(&self) -> Option<&str> {
         self.authorization.as_ref()?.to_str().ok()
     }
 
-    /// Connects for gRPC. The endpoint's scheme is `http` with TLS, too.
+    /// Opens a gRPC channel. The endpoint's scheme is `http` even with TLS.
     ///
     /// # Errors
-    /// The server cannot be reached or is not trusted.
+    /// Fails if the server is unreachable or not trusted.
     pub async fn connect(&self, endpoint: Endpoint) -> Result<Channel, transport::Error> {
         Ok(self.channel(self.connecting(endpoint).await?))
     }
@@ -112,7 +112,7 @@ impl Credentials {
         }
     }
 
-    /// A channel that connects at its first request.
+    /// Returns a channel that connects on its first request.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         self.channel(match &self.connector {
             Some(connector) => endpoint.connect_with_connector_lazy(connector.clone()),
@@ -120,10 +120,10 @@ impl Credentials {
         })
     }
 
-    /// Connects to `host:port` for any other protocol.
+    /// Connects to `host:port`, for protocols other than gRPC.
     ///
     /// # Errors
-    /// The server cannot be reached or is not trusted.
+    /// Fails if the server is unreachable or not trusted.
     pub async fn open(&self, address: &str) -> io::Result<Stream> {
         match &self.connector {
             Some(connector) => connector.open(address).await,

@@ -1,11 +1,11 @@
-//! Why certificates or secrets cannot be used.
+//! Errors of certificates and secrets.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
 
 use humantime::format_rfc3339_seconds as date;
 
-/// A file or a setting that has to be corrected. `Display` names it and the way out.
+/// An invalid file or setting. `Display` names it and explains the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the sentences explain variants and fields")]
@@ -43,6 +43,6 @@ pub enum TlsError {
     Unsuited { path: PathBuf, cause: String },
     #[error("{path} {reason}")]
     Rejected { path: PathBuf, reason: String },
-    #[error("the token has characters that no token has: copy it again")]
+    #[error("the token contains invalid characters: copy it again")]
     Token,
 }

@@ -1,12 +1,13 @@
 //! TLS and credentials, for clients and for the processes of a cluster alike.
 //!
-//! [`Tls`] holds an authority and, optionally, a certificate with its key. It reads their files again when they
-//! change, so certificates are replaced without a restart; files that do not fit together leave the former ones
-//! in use. Certificates are checked when a connection is made, and sessions are never resumed.
+//! [`Tls`] holds a certificate authority and, optionally, a certificate with its key. It reloads
+//! their files when they change, so certificates can be replaced without a restart. If the new
+//! files are inconsistent, the previous ones stay in use. Certificates are verified when a
+//! connection is made, and sessions are never resumed.
 //!
 //! [`Credentials`] add a password or a token, and make connections. A secret is sent only over TLS.
 //!
-//! What an identity may do is decided elsewhere, in `tinykv-access`.
+//! Authorization is implemented in `tinykv-access`.
 
 #![expect(
     clippy::disallowed_methods,

@@ -1,4 +1,5 @@
-//! From PEM files to configurations of rustls, with every check that can be made before a connection.
+//! Builds rustls configurations from PEM files, with every check that is possible before
+//! connecting.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,7 +18,7 @@ use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore,
 
 use crate::{Certificate, TlsError};
 
-/// Of a longer file the rest is not read. A system's whole bundle of authorities has a tenth of it.
+/// Maximum number of bytes read from a file. A system's whole CA bundle is a tenth of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 const VERSIONS: &str = "ring supports TLS 1.2 and 1.3";
@@ -29,13 +30,13 @@ pub(crate) struct Files<T> {
     pub(crate) identity: Option<(T, T)>,
 }
 
-/// Files that fit together.
+/// A validated set of files and their rustls configurations.
 pub(crate) struct Material {
     pub(crate) contents: Files<Vec<u8>>,
     pub(crate) client: Arc<ClientConfig>,
     /// `None` without a certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
-    /// The own certificate first, then those between it and the authority.
+    /// This process's certificate, followed by its intermediate certificates.
     pub(crate) chain: Vec<Certificate>,
     pub(crate) authorities: Vec<Certificate>,
 }
@@ -67,7 +68,7 @@ impl Files<PathBuf> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted);
         let roots = Arc::new(roots);
-        // A client without a certificate may still bring a password.
+        // A client without a certificate may still authenticate with a password.
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .allow_unauthenticated()
             .build()
@@ -112,7 +113,8 @@ impl Files<PathBuf> {
         })
     }
 
-    /// Judges the own certificate as the other side will, which could tell only an alert's number.
+    /// Verifies this process's certificate as a peer would. The peer itself could report only an
+    /// alert number.
     fn verify(
         &self,
         path: &Path,
@@ -143,7 +145,7 @@ impl Files<PathBuf> {
 /// Reads a file with a key or a secret.
 ///
 /// # Errors
-/// It cannot be read, or users beyond its owner and its group have access.
+/// Fails if the file cannot be read, or is accessible to users other than its owner and group.
 pub fn read_private(path: &Path) -> Result<Vec<u8>, TlsError> {
     #[cfg(unix)]
     {
@@ -170,7 +172,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
         .to_vec())
 }
 
-/// All certificates of a file, at least one.
+/// Parses all certificates of a file, which must contain at least one.
 fn certificates(
     path: &Path,
     pem: &[u8],

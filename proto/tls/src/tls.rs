@@ -1,4 +1,4 @@
-//! Certificates that follow their files, and the handshakes made with them.
+//! Certificates that reload when their files change, and the handshakes that use them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use tokio_util::either::Either;
 use crate::material::{Files, Material};
 use crate::{Certificate, TlsError};
 
-/// A use of the files reads them again if the last look is older.
+/// Minimum interval between checks of the files. A check happens when the certificates are used.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A certificate is named so long before it expires.
+/// Time before a certificate's expiry at which warnings begin.
 const NOTICE: Duration = Duration::from_hours(30 * 24);
 
 /// A connection without or with TLS.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// Accepts an own certificate, or says what is wrong with it.
+/// Validates this process's certificate, and returns the reason if it is rejected.
 type Requirement = Arc<dyn Fn(&Certificate) -> Result<(), String> + Send + Sync>;
 
-/// An authority to trust, and optionally a certificate to show. Cheap to clone.
+/// A trusted certificate authority, and optionally a certificate to present. Cheap to clone.
 ///
 /// The files are in PEM format. They may be replaced at any time: new connections use the new ones.
 #[derive(Clone)]
@@ -40,15 +40,15 @@ pub struct Tls {
 struct State {
     material: Arc<Material>,
     looked_at: Instant,
-    /// Why the files as they are now are not in use.
+    /// The reason the current files are not in use.
     problem: Option<TlsError>,
 }
 
 impl Tls {
-    /// Trusts the authorities in a file, and shows no certificate.
+    /// Trusts the authorities in a file, and presents no certificate.
     ///
     /// # Errors
-    /// The file cannot be read or holds no certificate.
+    /// Fails if the file cannot be read or contains no certificate.
     pub fn new(authority: impl Into<PathBuf>) -> Result<Tls, TlsError> {
         Tls::load(Files {
             authority: authority.into(),
@@ -56,10 +56,11 @@ impl Tls {
         })
     }
 
-    /// Trusts the authorities in a file, and shows a certificate of one of them.
+    /// Trusts the authorities in a file, and presents a certificate issued by one of them.
     ///
     /// # Errors
-    /// The files cannot be read or do not fit together, or the key is open to other users.
+    /// Fails if the files cannot be read or do not match, or if the key is accessible to other
+    /// users.
     pub fn with_certificate(
         authority: impl Into<PathBuf>,
         certificate: impl Into<PathBuf>,
@@ -85,11 +86,11 @@ impl Tls {
         })
     }
 
-    /// Makes a further check of the own certificate, now and whenever its file changes. A changed certificate
-    /// that fails it is not used. Clones made earlier do not make the check.
+    /// Adds a check of this process's certificate, which runs now and whenever the file changes. A
+    /// changed certificate that fails the check is not used. Earlier clones do not run the check.
     ///
     /// # Errors
-    /// The present certificate fails the check.
+    /// Fails if the current certificate does not pass the check.
     pub fn requiring(
         mut self,
         check: impl Fn(&Certificate) -> Result<(), String> + Send + Sync + 'static,
@@ -114,14 +115,14 @@ impl Tls {
         }
     }
 
-    /// The certificates in use: the own one first, the authorities last.
+    /// Returns the certificates in use: this process's first, the authorities last.
     pub fn certificates(&self) -> Vec<Certificate> {
         let material = self.material();
         [&material.chain[..], &material.authorities[..]].concat()
     }
 
-    /// Sentences without their subject, about certificates that expire within 30 days and about changed files
-    /// that could not be taken into use.
+    /// Returns warnings about certificates that expire within 30 days, and about changed files that
+    /// could not be loaded. Each is a sentence without its subject.
     pub fn warnings(&self) -> Vec<String> {
         let certificates = self.certificates().into_iter();
         let expiring = certificates
@@ -139,10 +140,11 @@ impl Tls {
             .collect()
     }
 
-    /// Answers a client's handshake. Returns its certificate, verified, if it showed one.
+    /// Accepts a client's handshake. Returns the client's verified certificate, if it presented
+    /// one.
     ///
     /// # Errors
-    /// The handshake failed, or there is no own certificate.
+    /// Fails if the handshake fails, or if this process has no certificate.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<(Stream, Option<Certificate>)> {
         let config = self.material().server.clone();
         let config = config.ok_or_else(|| io::Error::other("a server needs a certificate"))?;
@@ -152,7 +154,8 @@ impl Tls {
         Ok((Either::Right(Box::new(stream.into())), certificate))
     }
 
-    /// Makes a client's handshake. The error has the kind `Unsupported` if the other side speaks no TLS.
+    /// Performs the handshake as a client. The error has the kind `Unsupported` if the server does
+    /// not support TLS.
     pub(crate) async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(self.material().client.clone());
