@@ -1,23 +1,23 @@
-//! Operations on several keys at one instant: is there such an instant?
+//! Checks that multi-key operations took effect at a single instant.
 //!
-//! Keys are linearizable one by one; reads of one region by a scan, and puts of a batch within a
-//! region, promise more: all of them happened at the same time. What is checked is necessary, not
+//! Linearizability covers each key separately. A scan's reads of one region, and a batch's puts
+//! within one region, also promise atomicity. The conditions checked here are necessary, not
 //! sufficient.
 //!
-//! * A value was there from some moment after its write began until some moment before the end of
-//!   the first write that began after its own had ended. The spans of all values that one scan
-//!   shows of a region must have an instant in common.
-//! * Who sees one value of a batch does not see, under another key of it, what was certainly there
-//!   before the batch.
+//! * A value can exist from the start of its write until the end of the first write that started
+//!   after its own write ended. The spans of all values that a scan returns from one region must
+//!   share an instant.
+//! * A scan that sees one value of a batch must not see, at another key of the batch, a value that
+//!   certainly predates the batch.
 
 use std::collections::BTreeMap;
 
 use super::history::{Action, Operation, Outcome, Value};
 
-/// Checks all operations that say that they took effect together.
+/// Checks all operations that claim to have taken effect together.
 ///
 /// # Errors
-/// A sentence about the first reads that are torn.
+/// Returns a description of the first torn scan.
 pub(super) fn check(history: &[Operation]) -> Result<(), String> {
     let writes = Writes::of(history);
     for reads in groups(history, |action| *action == Action::Get) {
@@ -39,7 +39,7 @@ pub(super) fn check(history: &[Operation]) -> Result<(), String> {
     Ok(())
 }
 
-/// Operations of a kind that belong together.
+/// Groups the matching operations by client and `at_once` number.
 fn groups(history: &[Operation], is: impl Fn(&Action) -> bool) -> Vec<Vec<&Operation>> {
     let mut groups: BTreeMap<(u64, u64), Vec<&Operation>> = BTreeMap::new();
     for operation in history.iter().filter(|it| is(&it.action)) {
@@ -60,13 +60,13 @@ fn found(read: &Operation) -> Option<&Value> {
 
 /// All writes to registers.
 struct Writes<'a> {
-    /// Who wrote a value to a key.
+    /// The operation that wrote each key and value.
     writers: BTreeMap<(&'a str, &'a str), &'a Operation>,
-    /// Beginnings and ends of writes of a key that took effect.
+    /// The start and end times of each key's effective writes.
     effective: BTreeMap<&'a str, Vec<(u64, u64)>>,
-    /// The ends of deletions of a key; open ones may take effect at any time.
+    /// The end times of each key's deletions. An open deletion may take effect at any time.
     deletions: BTreeMap<&'a str, Vec<u64>>,
-    /// Keys and values of batches.
+    /// The puts of each batch, by key.
     batches: BTreeMap<(u64, u64), BTreeMap<&'a str, &'a Operation>>,
 }
 
@@ -92,7 +92,7 @@ impl<'a> Writes<'a> {
                     };
                     writes.deletions.entry(key).or_default().push(end);
                 }
-                // Lists and counters show by their content alone what came before what.
+                // The content of a list or counter already reveals the order of its operations.
                 Action::Get | Action::Append(_) | Action::Increment(_) => continue,
             }
             if took_effect(operation) {
@@ -109,7 +109,7 @@ impl<'a> Writes<'a> {
         writes
     }
 
-    /// Whether all that was read can have been there at some instant of the reads.
+    /// Returns whether all values read can have coexisted at some instant during the reads.
     fn have_an_instant(&self, reads: &[&Operation]) -> bool {
         let (mut first, mut last) = (reads[0].begin, reads[0].end);
         for read in reads {
@@ -119,13 +119,13 @@ impl<'a> Writes<'a> {
         first <= last
     }
 
-    /// The longest time in which the key can have held the value.
+    /// Returns the widest interval in which the key can have held the value.
     fn span(&self, key: &str, value: Option<&Value>) -> (u64, u64) {
         let (from, written_until) = match value {
             None if self.deletions.contains_key(key) => return (0, u64::MAX),
             None => (0, 0),
             Some(value) => match self.writers.get(&(key, value.as_str())) {
-                // The check of the key itself knows whether somebody wrote it.
+                // The per-key check detects values that were never written.
                 None => return (0, u64::MAX),
                 Some(write) if write.outcome == Outcome::Unknown => return (write.begin, u64::MAX),
                 Some(write) => (write.begin, write.end),
@@ -139,7 +139,8 @@ impl<'a> Writes<'a> {
         (from, overwritten.unwrap_or(u64::MAX))
     }
 
-    /// A batch of which one value was read, and of another key what was there before.
+    /// Describes a partially visible batch: the reads saw its value at one key, and an older value
+    /// at another.
     fn half_a_batch(&self, reads: &[&Operation]) -> Option<String> {
         reads.iter().find_map(|read| {
             let write = self
@@ -157,8 +158,8 @@ impl<'a> Writes<'a> {
         })
     }
 
-    /// Whether what was read was certainly overwritten, or never there, once a write that began
-    /// then had taken effect.
+    /// Returns whether the value read certainly predates a write that started at `begin`, and so
+    /// cannot be visible after that write took effect.
     fn is_from_before(&self, key: &str, value: Option<&Value>, begin: u64) -> bool {
         match value {
             None => {

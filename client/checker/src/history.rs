@@ -1,7 +1,7 @@
-//! What clients saw: operations on single keys, with the times at which they began and ended.
+//! Client histories: operations on single keys, with their start and end times.
 //!
-//! A key is a register, a list or a counter, by what is done to it; reads are the same for all. On
-//! disk a history is one operation a line, in JSON:
+//! A key is a register, a list or a counter, depending on the operations applied to it; reads are
+//! the same for all three. On disk, a history has one JSON operation per line:
 //!
 //! ```text
 //! {"client":1,"key":"r1","action":{"put":"a"},"outcome":"done","begin":10,"end":20}
@@ -13,14 +13,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A value as a history knows it. Writers use each value once, so that a read names its write.
+/// A value in a history. Writers use each value only once, so a read identifies its write.
 pub type Value = String;
 
-/// What was asked.
+/// The requested operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Reads what is there.
+    /// Reads the key.
     Get,
     /// Writes the register.
     Put(Value),
@@ -28,40 +28,40 @@ pub enum Action {
     Delete,
     /// Writes `new` if the register holds `expected`.
     CompareAndSwap {
-        /// What it must hold; `None`: nothing.
+        /// The expected value; `None` expects an empty register.
         expected: Option<Value>,
-        /// What it holds then.
+        /// The value to write.
         new: Value,
     },
-    /// Adds an element to the end of a list. It ends with `;`, which stands nowhere else in it, and
-    /// is added once in a history, so that a read shows which appends it has seen.
+    /// Appends an element to a list. The element ends with its only `;` and is unique in the
+    /// history, so a read shows which appends it observed.
     Append(Value),
     /// Adds to a counter; a missing one counts as 0.
     Increment(i64),
 }
 
-/// How it ended.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// A put or delete took effect.
     Done,
-    /// A read (or what a compare-and-swap found before it decided).
+    /// The value returned by a read, or found by a compare-and-swap.
     Found(Option<Value>),
-    /// A compare-and-swap and whether it swapped, with what it found.
+    /// The result of a compare-and-swap.
     Swapped {
         /// Whether `new` was written.
         swapped: bool,
-        /// What the register held before.
+        /// The register's previous value.
         previous: Option<Value>,
     },
-    /// An append, and how many bytes the list had then.
+    /// The list's length in bytes after an append.
     Appended(u64),
-    /// An increment, and what the counter held then.
+    /// The counter's value after an increment.
     Sum(i64),
-    /// Certainly without effect, now and later.
+    /// The operation had no effect and never will.
     DefinitelyNot,
-    /// Nobody knows; it may take effect at any time after its beginning, or never.
+    /// The outcome is unknown: the operation may take effect at any time after its start, or never.
     Unknown,
 }
 
@@ -72,13 +72,13 @@ pub struct Operation {
     pub client: u64,
     /// The register, list or counter.
     pub key: String,
-    /// What was asked.
+    /// The requested operation.
     pub action: Action,
-    /// How it ended.
+    /// The operation's result.
     pub outcome: Outcome,
-    /// When it began, in nanoseconds of one clock for the whole history.
+    /// The start time, in nanoseconds on one clock shared by the whole history.
     pub begin: u64,
-    /// When its answer was known. Meaningless for [`Outcome::Unknown`].
+    /// The time at which the response arrived. Meaningless for [`Outcome::Unknown`].
     pub end: u64,
     /// Operations of one client with the same number took effect at one instant: the reads of one
     /// region by a scan, the puts of a batch within a region.
@@ -87,7 +87,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Whether a client was told that this operation took effect or what it read.
+    /// Returns whether the client received a successful response.
     pub fn succeeded(&self) -> bool {
         !matches!(self.outcome, Outcome::DefinitelyNot | Outcome::Unknown)
     }
@@ -96,7 +96,7 @@ impl Operation {
 /// Reads a history of JSON lines, one operation each.
 ///
 /// # Errors
-/// The first line that is not an operation, by its number.
+/// Reports the number of the first line that is not a valid operation.
 pub fn parse(text: &str) -> Result<Vec<Operation>, String> {
     let line = |(number, line): (usize, &str)| {
         serde_json::from_str(line).map_err(|error| format!("line {}: {error}", number + 1))
@@ -108,7 +108,7 @@ pub fn parse(text: &str) -> Result<Vec<Operation>, String> {
         .collect()
 }
 
-/// Writes a history as [`parse`] reads it.
+/// Formats a history in the form that [`parse`] reads.
 pub fn print(history: &[Operation]) -> String {
     let mut text = String::new();
     for operation in history {

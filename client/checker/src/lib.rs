@@ -1,18 +1,20 @@
-//! Is there an order of the operations that explains what every client saw?
+//! A linearizability checker: searches for an order of operations that explains every client's
+//! observations.
 //!
-//! Linearizability (Herlihy and Wing 1990), checked key by key because the property is local. The
-//! search is that of Wing and Gong (1993) with Lowe's memory of visited configurations (2017): a
-//! configuration is the set of operations already placed and the register's content after them.
+//! Linearizability (Herlihy and Wing 1990) is a local property, so it is checked key by key. The
+//! search is that of Wing and Gong (1993) with Lowe's memoization of visited configurations (2017).
+//! A configuration is the set of operations already placed and the register's content after them.
 //!
-//! * An operation whose outcome is unknown stays open: it may be placed anywhere after its
-//!   beginning, or never. An open write whose value nobody ever saw is left out: if an order with
-//!   it exists, one without it does.
-//! * An operation that was refused for certain must not be seen: it is left out, and a read of
-//!   its value fails the check.
-//! * A search that exceeds its budget is **undecided**, and undecided counts as failed.
-//! * Operations that say they took effect together must have had an instant for it (`at_once`).
+//! * An operation with an unknown outcome stays open: it may be placed anywhere after its start, or
+//!   never. An open write whose value was never observed is omitted, because any valid order
+//!   remains valid without it.
+//! * An operation that definitely failed must not be observed: it is omitted, and a read of its
+//!   value fails the check.
+//! * A search that exceeds its budget is **undecided**, which counts as a failure.
+//! * Operations that claim to have taken effect together (`at_once`) must share an instant.
 //!
-//! A key is a register, a list or a counter, by what is done to it (`model`); mixing is an error.
+//! A key is a register, a list or a counter, depending on the operations applied to it (`model`).
+//! Mixing these on one key is an error.
 
 mod at_once;
 mod history;
@@ -27,30 +29,30 @@ use std::fmt;
 
 pub use history::{Action, Operation, Outcome, Value, parse, print};
 
-/// Why a history was not accepted.
+/// The reason a history was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// No order explains what was seen.
+    /// No order explains the observed results.
     NotLinearizable {
         /// The register, list or counter.
         key: String,
-        /// The operations of the smallest prefix found that no order explains, by their end.
+        /// The operations of the smallest non-linearizable prefix found, ordered by end time.
         operations: Vec<Operation>,
     },
-    /// The search was given up.
+    /// The search exceeded its budget.
     Undecided {
         /// The register.
         key: String,
         /// Configurations visited.
         visited: usize,
     },
-    /// Each key for itself may be in order, but not what happened to several at one instant.
+    /// A multi-key operation was not atomic, although each key may be linearizable by itself.
     Torn(String),
-    /// It cannot be checked as it is.
+    /// The history is malformed and cannot be checked.
     Malformed {
-        /// Where.
+        /// The affected key.
         key: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
 }
@@ -88,26 +90,25 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a check looked at.
+/// Statistics of a successful check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Registers, lists and counters.
+    /// Number of registers, lists and counters.
     pub keys: usize,
-    /// Operations whose effect or result a client was told.
+    /// Number of operations that returned a successful response.
     pub succeeded: usize,
-    /// Operations whose fate was open.
+    /// Number of operations with an unknown outcome.
     pub unknown: usize,
 }
 
-/// Configurations a search may visit per key before it is undecided.
+/// Maximum number of configurations that a search visits per key before it is undecided.
 pub const BUDGET: usize = 2_000_000;
 
-/// Checks a history whose keys are empty at the beginning: every key, and then what happened to
-/// several at once.
+/// Checks a history whose keys are initially empty: first each key, then the multi-key operations.
 ///
 /// # Errors
-/// The first key in order for which no order of operations was found, or the first reads that are
-/// torn.
+/// Reports the first key, in key order, for which no valid order was found, or else the first torn
+/// scan.
 pub fn check(history: &[Operation]) -> Result<Checked, Violation> {
     let mut by_key: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     let mut checked = Checked::default();
@@ -135,7 +136,7 @@ pub fn check(history: &[Operation]) -> Result<Checked, Violation> {
     Ok(checked)
 }
 
-/// Whether there is an order for the operations on one key.
+/// Searches for a valid order of the operations on one key.
 fn verdict(operations: &[&Operation]) -> Result<search::Verdict, String> {
     Ok(match model::prepare(operations)? {
         Some(items) => search::search(items, BUDGET),
@@ -143,8 +144,8 @@ fn verdict(operations: &[&Operation]) -> Result<search::Verdict, String> {
     })
 }
 
-/// Cuts the history at the earliest answer after which it is already impossible: what happened
-/// last there is what went wrong.
+/// Truncates the history at the earliest response that makes it non-linearizable. The last
+/// operation of that prefix exposes the fault.
 fn smallest_bad_prefix(operations: &[&Operation]) -> Vec<Operation> {
     let mut ends: Vec<u64> = operations
         .iter()

@@ -1,51 +1,51 @@
-//! What operations on one key demand of its content, and what they make of it.
+//! The preconditions and effects of operations on one key.
 //!
-//! Content is a number, so that the search remembers configurations cheaply. A register's values
-//! are numbered. A counter's content is its number. A list's content is its length in bytes: lists
-//! only grow, so all reads of a list show beginnings of the longest one, and an append that a read
-//! has seen has its place.
+//! Content is represented as a number, so that configurations are cheap to memoize. A register's
+//! values are numbered. A counter's content is its value. A list's content is its length in bytes:
+//! lists only grow, so every read returns a prefix of the longest one, which fixes the position of
+//! each observed append.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Action, Operation, Outcome, Value};
 
-/// What a key holds; `None`: nothing.
+/// The content of a key; `None` if the key is empty.
 pub(super) type Content = Option<i64>;
 
-/// What placing an operation demands of the content and makes of it.
+/// An operation's precondition and effect on the content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// It found this.
+    /// A read that returned this content.
     Read(Content),
-    /// It leaves this.
+    /// A write that leaves this content.
     Write(Content),
-    /// A compare-and-swap that answered: what it found, and what it left.
+    /// A completed compare-and-swap, with the content before and after it.
     Swap { found: Content, left: Content },
-    /// One that never answered: swaps or not, as the content decides.
+    /// A compare-and-swap without a response. It swaps if the content matches.
     MaybeSwap { expected: Content, new: Content },
-    /// An append or increment: where it begins, and how far it goes.
+    /// An append or increment, with its starting value and its amount.
     Move { from: From, by: i64 },
 }
 
-/// Where an append or increment can begin. Nothing counts as 0.
+/// The values from which an append or increment can start. An empty key counts as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum From {
-    /// There alone.
+    /// Exactly this value.
     Exactly(i64),
-    /// There or beyond.
+    /// This value or a higher one.
     AtLeast(i64),
 }
 
-/// An operation that has to find its place.
+/// An operation that the search must place in the order.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Placeable {
     pub(super) step: Step,
     pub(super) begin: u64,
-    /// [`OPEN`]: it may never take effect.
+    /// The end time, or [`OPEN`] if the operation may never take effect.
     pub(super) end: u64,
 }
 
-/// The end of an operation whose fate is unknown.
+/// The end time of an operation with an unknown outcome.
 const OPEN: u64 = u64::MAX;
 
 impl Step {
@@ -60,7 +60,7 @@ impl Placeable {
     }
 }
 
-/// The content after a step; `None`: it cannot be placed here.
+/// Returns the content after a step, or `None` if the step's precondition fails.
 pub(super) fn apply(step: Step, content: Content) -> Option<Content> {
     match step {
         Step::Read(found) => (found == content).then_some(content),
@@ -79,11 +79,11 @@ pub(super) fn apply(step: Step, content: Content) -> Option<Content> {
     }
 }
 
-/// The operations of a key that have to find their place. `None`: something was seen that nothing
-/// explains.
+/// Returns the operations of a key that the search must place, or `None` if an observed result is
+/// impossible in any order.
 ///
 /// # Errors
-/// What is wrong with the history itself.
+/// Fails if the history is malformed.
 pub(super) fn prepare(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
     let has = |is: fn(&Action) -> bool| operations.iter().any(|it| is(&it.action));
     let is_list = has(|action| matches!(action, Action::Append(_)));
@@ -102,7 +102,7 @@ pub(super) fn prepare(operations: &[&Operation]) -> Result<Option<Vec<Placeable>
     }
 }
 
-/// What is known of every operation: a step for those that matter.
+/// Converts the relevant operations into steps. Returns `None` if one of them is impossible.
 fn place(
     operations: &[&Operation],
     mut step: impl FnMut(&Operation) -> Known,
@@ -124,13 +124,13 @@ fn place(
     Some(items)
 }
 
-/// What can be said about an operation.
+/// The classification of an operation.
 enum Known {
-    /// It has to find its place.
+    /// The search must place this step.
     Step(Step),
-    /// If there is an order with it, there is one without.
+    /// The operation can be omitted: any valid order remains valid without it.
     Irrelevant,
-    /// An answer that nothing explains: of another kind than the question, or against itself.
+    /// The response is impossible: it does not match the request's kind, or contradicts itself.
     Impossible,
 }
 
@@ -142,7 +142,7 @@ fn register(operations: &[&Operation]) -> Option<Vec<Placeable>> {
     let write = |value: &Value| Some(numbers[value]);
     place(operations, |operation| {
         Known::Step(match (&operation.action, &operation.outcome) {
-            // Nobody was told of it.
+            // No client observed the value.
             (Action::Put(new) | Action::CompareAndSwap { new, .. }, Outcome::Unknown)
                 if !seen.contains(new) =>
             {
@@ -168,7 +168,7 @@ fn register(operations: &[&Operation]) -> Option<Vec<Placeable>> {
     })
 }
 
-/// The value an operation may have written.
+/// Returns the value that an operation may have written.
 fn written(action: &Action) -> Option<&Value> {
     match action {
         Action::Put(new) | Action::CompareAndSwap { new, .. } => Some(new),
@@ -176,7 +176,7 @@ fn written(action: &Action) -> Option<&Value> {
     }
 }
 
-/// Values that somebody was told of, or that an open compare-and-swap may build on.
+/// Returns the values that an operation observed, or that an open compare-and-swap may depend on.
 fn seen(operation: &Operation) -> impl Iterator<Item = &Value> {
     let told = match &operation.outcome {
         Outcome::Found(found) => found.as_ref(),
@@ -215,7 +215,7 @@ fn counter(operations: &[&Operation]) -> Option<Vec<Placeable>> {
 }
 
 /// # Errors
-/// An element that cannot be told from others.
+/// Fails if an element cannot be distinguished from the others.
 fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
     let elements = elements(operations)?;
     let longest = operations.iter().filter_map(|it| match &it.outcome {
@@ -223,12 +223,12 @@ fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
         _ => None,
     });
     let longest = longest.max_by_key(|text| text.len()).unwrap_or("");
-    // Where each element of the longest list begins.
+    // The offset of each element in the longest list.
     let mut places: BTreeMap<&str, i64> = BTreeMap::new();
     let mut at = 0;
     for element in longest.split_inclusive(';') {
         if !elements.contains(element) || places.insert(element, at).is_some() {
-            // Nobody appended it, or it was once and is there twice.
+            // The element was never appended, or was appended once and occurs twice.
             return Ok(None);
         }
         at += element.len() as i64;
@@ -266,7 +266,7 @@ fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
     Ok(place(operations, step))
 }
 
-/// What was appended, refused appends not counted.
+/// Returns the appended elements, excluding rejected appends.
 fn elements<'a>(operations: &[&'a Operation]) -> Result<BTreeSet<&'a str>, String> {
     let mut elements = BTreeSet::new();
     for operation in operations {

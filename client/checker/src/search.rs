@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::model::{Content, Placeable, apply};
 
-/// What a search found.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Linearizable,
@@ -12,7 +12,7 @@ pub(super) enum Verdict {
     Undecided { visited: usize },
 }
 
-/// Is there an order in which all that ended took effect, and of the open ones some?
+/// Searches for an order of all completed operations and any subset of the open ones.
 pub(super) fn search(items: Vec<Placeable>, budget: usize) -> Verdict {
     let mut items = items;
     items.sort_by_key(|item| (item.begin, item.end));
@@ -27,15 +27,15 @@ pub(super) fn search(items: Vec<Placeable>, budget: usize) -> Verdict {
 }
 
 struct Search {
-    /// By beginning.
+    /// The operations, sorted by start time.
     items: Vec<Placeable>,
-    /// For each open operation the one before it that does the same, if there is one.
+    /// For each open operation, the previous open operation with the same step, if any.
     twins: Vec<Option<usize>>,
     visited: HashSet<(Vec<u64>, Content)>,
     budget: usize,
 }
 
-/// One decision of the depth-first search: what was placed, and the content before it.
+/// One decision of the depth-first search: the placed operation and the content before it.
 struct Choice {
     item: usize,
     content: Content,
@@ -80,7 +80,7 @@ impl Search {
                     content = choice.content;
                     next = choice.item + 1;
                     first_free = first_free.min(choice.item);
-                    // A read that fits here fits here in every order: nothing else need be tried.
+                    // Placing a matching read never rules out an order, so skip its alternatives.
                     if !self.items[choice.item].step.is_read() {
                         break;
                     }
@@ -93,9 +93,9 @@ impl Search {
         (first_free..self.items.len()).all(|item| bit(placed, item) || self.items[item].is_open())
     }
 
-    /// The next operation from `from` on that may come first among those not placed: it began
-    /// before any of them ended, and the content allows it. Of open ones that do the same, the one
-    /// that began first stands for all.
+    /// Returns the first unplaced operation at or after `from` that may come next: it started
+    /// before any unplaced operation ended, and the content allows it. Among identical open
+    /// operations, only the earliest is tried.
     fn candidate(
         &self,
         placed: &[u64],
@@ -106,7 +106,7 @@ impl Search {
         let mut earliest_end = u64::MAX;
         for item in first_free..self.items.len() {
             let Placeable { begin, end, step } = self.items[item];
-            // Items are sorted by their beginning: whatever comes now began after this end.
+            // Items are sorted by start time, so all remaining ones also start after this end.
             if begin > earliest_end {
                 return None;
             }

@@ -376,7 +376,8 @@ fn is_torn(history: &[Operation]) {
     assert!(matches!(violation, Violation::Torn(_)), "{violation}");
 }
 
-/// `x` is 1 and then 2, after that `y` is 1: whoever sees the new `y` sees the new `x`.
+/// `x` is set to 1 and then 2, and afterwards `y` to 1. A reader that sees the new `y` must see the
+/// new `x`.
 fn two_registers() -> Vec<Operation> {
     vec![
         of("x", put(10, 20, "x1")),
