@@ -1,5 +1,5 @@
-//! What one stream for many calls is worth: calls a second at 64 at a time, on streams and each on
-//! its own, against stores in this process that only keep a map.
+//! Compares the throughput of one batch stream with that of unary calls. 64 concurrent callers run
+//! against in-process stores that only keep a map.
 //!
 //! ```console
 //! $ cargo bench -p tinykv-client
@@ -15,10 +15,10 @@ use fake::Fake;
 use tinykv_client::RawClient;
 use tokio::time::Instant;
 
-/// Calls at a time.
+/// Number of concurrent callers.
 const CALLERS: usize = 64;
 
-/// How long each is measured.
+/// Duration of each measurement.
 const TIME: Duration = Duration::from_secs(2);
 
 #[tokio::main]
@@ -29,7 +29,7 @@ async fn main() {
             fake.world().knows_streams = knows_streams;
             let client = fake.client(Duration::from_secs(10));
             client.put("k", "v").await.expect("the cluster is well");
-            // The stream opens beside the calls.
+            // Warm up: the stream opens in the background during these calls.
             run(&client, TIME / 8).await;
             let (calls, took) = run(&client, TIME).await;
             let name = match knows_streams {
@@ -42,7 +42,7 @@ async fn main() {
     }
 }
 
-/// Gets and puts, half and half, until the time is over; how many, and how long it took.
+/// Alternates puts and gets for `time`. Returns the number of calls and the elapsed time.
 async fn run(client: &RawClient, time: Duration) -> (usize, Duration) {
     let began = Instant::now();
     let mut callers = tokio::task::JoinSet::new();

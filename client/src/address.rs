@@ -1,4 +1,4 @@
-//! Addresses, checked before anything is sent.
+//! Network addresses, validated before anything is sent.
 
 use std::fmt;
 use std::ops::Deref;
@@ -7,26 +7,26 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// The port of a placement member unless it was told another.
+/// The default port of a placement member.
 const PLACEMENT_PORT: u16 = 2379;
 
-/// Addresses kept at most.
+/// Maximum number of addresses that a client keeps.
 pub(crate) const ADDRESSES_MAX: usize = 64;
 
-/// Longest name of a host, and of a part between its dots.
+/// Maximum lengths of a host name and of each dot-separated label.
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Where a process listens: `host:port`. It is parsed from that, or from a URL such as
+/// The `host:port` address of a process. It can be parsed from that form or from a URL such as
 /// `http://host:port/`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address(Arc<str>);
 
-/// Where members of the placement driver are: `host:port`, and further ones behind commas. Some of
-/// the members are enough.
+/// A comma-separated list of placement members' `host:port` addresses. A subset of the members is
+/// enough.
 ///
-/// An address that cannot be one is refused when this is made, by a sentence that says what would
-/// be right. It goes wherever the client takes addresses:
+/// Parsing rejects an invalid address with an error that shows the correct form. The list can be
+/// passed wherever the client takes addresses:
 ///
 /// ```
 /// use tinykv_client::{Options, PlacementAddresses, RawClient};
@@ -42,48 +42,47 @@ pub struct Address(Arc<str>);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementAddresses {
-    /// `host:port` each; one or more, none twice.
+    /// One or more distinct `host:port` addresses.
     addresses: Vec<String>,
 }
 
-/// An address that cannot be a placement member's. What it prints, also by `Debug`, says what would
-/// be right.
+/// An invalid placement address. Both `Display` and `Debug` explain the correct form.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AddressError {
     /// The port is missing.
     #[error("the address `{address}` has no port; give host:port, such as {suggestion}")]
     NoPort {
-        /// What was given.
+        /// The given address.
         address: String,
         /// The same host with the default port.
         suggestion: String,
     },
-    /// Something other than `http://` stands before the host.
+    /// The address has a scheme other than `http://`.
     #[error(
         "`{address}`: an address does not begin with {scheme}://; give host:port, such as {suggestion}"
     )]
     Scheme {
-        /// What was given.
+        /// The given address.
         address: String,
-        /// The protocol it names.
+        /// The unsupported scheme.
         scheme: String,
-        /// The same host and port without it.
+        /// The same host and port without the scheme.
         suggestion: String,
     },
-    /// It is no host and port.
+    /// The text is not a valid `host:port`.
     #[error("`{address}` is not an address; give host:port")]
     Invalid {
-        /// What was given.
+        /// The given text.
         address: String,
     },
-    /// There is none.
+    /// No address was given.
     #[error("no address was given; give host:port, such as 127.0.0.1:{PLACEMENT_PORT}")]
     Missing,
-    /// There are more than a client keeps.
+    /// More addresses were given than a client keeps.
     #[error("{given} addresses were given; give {ADDRESSES_MAX} at most, some members are enough")]
     TooMany {
-        /// How many.
+        /// Number of addresses given.
         given: usize,
     },
 }
@@ -95,7 +94,7 @@ impl fmt::Debug for AddressError {
 }
 
 impl Address {
-    /// As `host:port`.
+    /// Returns the address as `host:port`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -107,7 +106,7 @@ impl AsRef<str> for Address {
     }
 }
 
-/// As `host:port`.
+/// Formats the address as `host:port`.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -123,10 +122,10 @@ impl FromStr for Address {
 }
 
 impl PlacementAddresses {
-    /// Checks addresses, `host:port` each. One given twice counts once.
+    /// Validates `host:port` addresses and removes duplicates.
     ///
     /// # Errors
-    /// The first that cannot be one, even if others can.
+    /// Fails on the first invalid address, even if others are valid.
     pub fn new<A: AsRef<str>>(
         given: impl IntoIterator<Item = A>,
     ) -> Result<PlacementAddresses, AddressError> {
@@ -145,7 +144,7 @@ impl PlacementAddresses {
     }
 }
 
-/// Addresses separated by commas.
+/// Parses comma-separated addresses.
 impl FromStr for PlacementAddresses {
     type Err = AddressError;
 
@@ -165,14 +164,14 @@ impl Deref for PlacementAddresses {
     }
 }
 
-/// As it is parsed.
+/// Formats the addresses as a comma-separated list.
 impl fmt::Display for PlacementAddresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.addresses.join(","))
     }
 }
 
-/// What to say of an address where something answers that does not know placement's calls.
+/// Returns the error message for an address whose server does not implement placement's API.
 pub(crate) fn not_placement(address: &Address) -> String {
     format!(
         "{address} answers, but is not a placement member (perhaps it is a store): give the address \
@@ -180,7 +179,7 @@ pub(crate) fn not_placement(address: &Address) -> String {
     )
 }
 
-/// The `host:port` in an address, which may begin with `http://` and end with a path.
+/// Extracts the `host:port` from an address, which may begin with `http://` and end with a path.
 fn parse(text: &str) -> Result<&str, AddressError> {
     let (scheme, rest) = match text.split_once("://") {
         Some((scheme, rest)) => (Some(scheme), rest),
@@ -206,7 +205,7 @@ fn parse(text: &str) -> Result<&str, AddressError> {
     }
 }
 
-/// The host, an IPv6 address in brackets, and the port if there is one.
+/// Splits an address into its host and optional port. An IPv6 host is returned in brackets.
 fn split(address: &str) -> Option<(String, Option<u16>)> {
     if is_ipv6(address) {
         return Some((format!("[{address}]"), None));
@@ -230,7 +229,7 @@ fn is_ipv6(text: &str) -> bool {
     text.parse::<std::net::Ipv6Addr>().is_ok()
 }
 
-/// Whether this can be the name of a host, or an IPv4 address.
+/// Returns whether `host` is a valid host name or IPv4 address.
 fn is_name(host: &str) -> bool {
     let labels: Vec<&str> = host.strip_suffix('.').unwrap_or(host).split('.').collect();
     let is_label = |label: &&str| {

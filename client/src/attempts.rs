@@ -1,4 +1,4 @@
-//! What happened to a call, attempt by attempt: the second half of every error.
+//! The log of a call's attempts, which every error includes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,47 +6,47 @@ use std::time::Duration;
 
 use crate::routing::{Peer, Route, StoreId};
 
-/// Attempts kept from the beginning of a log.
+/// Number of entries kept from the start of a log.
 const HEAD: usize = 4;
 
-/// Attempts kept from its end.
+/// Number of entries kept from the end of a log.
 const TAIL: usize = 8;
 
-/// The attempts of a call, in order. Equal ones that follow each other are one entry; the middle
-/// of a long log is left out.
+/// The attempts of a call, in order. Consecutive identical attempts share one entry, and the middle
+/// of a long log is omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptLog {
-    /// When the call began.
+    /// The call's start time.
     started: Duration,
-    /// How long it may take.
+    /// The call's time limit.
     limit: Duration,
     /// The entries that are kept.
     entries: Vec<Attempt>,
-    /// How many attempts were made.
+    /// Total number of attempts.
     made: usize,
     /// See [`AttemptLog::request_id`].
     pub(crate) request_id: Option<u64>,
-    /// Whether the log proves that no attempt took effect. Requests of transactions are retried after a lost
-    /// answer, so their last failure alone does not prove it.
+    /// Whether the log proves that no attempt took effect. Transactional requests are retried after
+    /// a lost response, so their last failure alone does not prove it.
     pub(crate) is_conclusive: bool,
 }
 
-/// One attempt or look-up and how it ended, or several that were all alike.
+/// An attempt or lookup and its result, or several consecutive identical ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// When the first began, from the beginning of the call.
+    /// The start of the first attempt, relative to the start of the call.
     pub at: Duration,
-    /// How long it took; with several, until the end of the last.
+    /// Time from the start of the first attempt to the end of the last.
     pub took: Duration,
-    /// How many.
+    /// Number of identical attempts.
     pub times: usize,
-    /// What was tried.
+    /// The attempted action.
     pub tried: Tried,
-    /// How it ended.
+    /// A description of the result.
     pub ended: String,
 }
 
-/// What was tried.
+/// The action of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tried {
     /// A look-up of a region at placement.
@@ -59,13 +59,13 @@ pub enum Tried {
         route: Arc<Route>,
         /// The peer.
         peer: Peer,
-        /// The address of its store.
+        /// The address of the peer's store.
         address: Arc<str>,
     },
 }
 
 impl AttemptLog {
-    /// The log of a call that begins now and may take so long.
+    /// Creates the log of a call with the given start time and time limit.
     pub fn new(started: Duration, limit: Duration) -> AttemptLog {
         AttemptLog {
             started,
@@ -77,12 +77,12 @@ impl AttemptLog {
         }
     }
 
-    /// The id of the call in the logs and traces of stores, which print it in hexadecimal.
+    /// Returns the call's ID. Stores print it in hexadecimal in their logs and traces.
     pub fn request_id(&self) -> Option<u64> {
         self.request_id
     }
 
-    /// Adds an attempt that began and ended at these times.
+    /// Records an attempt with its start and end times.
     pub fn add(&mut self, began: Duration, ended_at: Duration, tried: Tried, ended: String) {
         self.made += 1;
         let at = began.saturating_sub(self.started);
@@ -105,7 +105,7 @@ impl AttemptLog {
         });
     }
 
-    /// The entries that were kept.
+    /// Returns the retained entries.
     pub fn attempts(&self) -> &[Attempt] {
         &self.entries
     }
@@ -116,18 +116,18 @@ impl AttemptLog {
         &self.entries
     }
 
-    /// How many attempts were made.
+    /// Returns the total number of attempts.
     pub fn len(&self) -> usize {
         self.made
     }
 
-    /// Whether nothing was tried.
+    /// Returns whether no attempt was made.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 }
 
-/// Nothing if nothing was tried; else a line that counts, and a line for each entry.
+/// Prints a summary line and one line per entry, or nothing if the log is empty.
 impl fmt::Display for AttemptLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
@@ -184,7 +184,7 @@ impl fmt::Display for Tried {
     }
 }
 
-/// A duration as people read it here: `15 ms`.
+/// Displays a duration in rounded milliseconds, such as `15 ms`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Millis(pub(crate) Duration);
 

@@ -1,4 +1,4 @@
-//! A batch of keys, cut into what one region can take.
+//! Splits a batch of keys into per-region requests.
 
 use std::ops::Deref;
 
@@ -6,18 +6,18 @@ use bytes::Bytes;
 
 use crate::routing::{Point, Route};
 
-/// Keys in one request at most.
+/// Maximum number of keys in one request.
 pub const PART_KEYS_MAX: usize = 512;
 
-/// Bytes in one request at most, unless a single item has more.
+/// Maximum size of one request, in bytes. A single larger item is sent alone.
 pub const PART_BYTES_MAX: usize = 1 << 20;
 
-/// Something with a key that is sent in batches.
+/// A keyed item that is sent in batches.
 pub trait Item {
-    /// The key that says where it belongs.
+    /// Returns the key by which the item is routed.
     fn key(&self) -> &Bytes;
 
-    /// Bytes it adds to a request.
+    /// Returns the number of bytes that the item adds to a request.
     fn size(&self) -> usize;
 }
 
@@ -42,7 +42,7 @@ impl Item for (Bytes, Bytes) {
     }
 }
 
-/// A key, its value, and how many milliseconds it lives; 0: for ever.
+/// A key, its value, and its time to live in milliseconds; 0 means no expiry.
 impl Item for (Bytes, Bytes, u64) {
     fn key(&self) -> &Bytes {
         &self.0
@@ -53,8 +53,8 @@ impl Item for (Bytes, Bytes, u64) {
     }
 }
 
-/// How many of these items, from the front, one request to this region can carry: items of the
-/// region, within the limits. Items are sorted. It is none if the first is not the region's.
+/// Returns how many leading items belong to the region and fit into one request. The items must be
+/// sorted. Returns 0 if the first item is outside the region.
 pub fn part_len<T: Item>(items: &[T], route: &Route) -> usize {
     let mut size = 0;
     let fits = |(index, item): &(usize, &T)| {
@@ -69,11 +69,10 @@ pub fn part_len<T: Item>(items: &[T], route: &Route) -> usize {
         .count()
 }
 
-/// Sorts by key. Of several items with one key the last given stays, as if each had been sent
-/// after the other.
+/// Sorts items by key and keeps only the last item for each key, as if they had been sent in order.
 pub fn sort_and_deduplicate<T: Item>(items: Vec<T>) -> Vec<T> {
     let mut items = items;
-    // The sort is stable: the last given of one key is the last of its run.
+    // The sort is stable, so the last item given for a key ends its run.
     items.sort_by(|one, two| one.key().cmp(two.key()));
     let mut kept: Vec<T> = Vec::with_capacity(items.len());
     for item in items {
@@ -85,20 +84,20 @@ pub fn sort_and_deduplicate<T: Item>(items: Vec<T>) -> Vec<T> {
     kept
 }
 
-/// A sorted batch on its way: parts, one after the other, each what one request can carry by the
-/// route it is sent by.
+/// A cursor that divides a sorted batch into consecutive parts. Each part fits into one request on
+/// its current route.
 #[derive(Clone, Debug)]
 pub struct Parts<S> {
     /// The batch.
     items: S,
-    /// How many of its items are done with.
+    /// Number of finished items.
     done: usize,
-    /// How many more the last request carried.
+    /// Number of further items in the last request.
     covered: usize,
 }
 
 impl<T: Item, S: Deref<Target = [T]>> Parts<S> {
-    /// Nothing of the batch was sent yet. Items are sorted.
+    /// Creates a cursor at the start of a batch. The items must be sorted.
     pub fn new(items: S) -> Parts<S> {
         Parts {
             items,
@@ -107,21 +106,21 @@ impl<T: Item, S: Deref<Target = [T]>> Parts<S> {
         }
     }
 
-    /// Where the next request goes; `None`: nothing is left.
+    /// Returns the routing point of the next request, or `None` if no items remain.
     pub fn point(&self) -> Option<Point> {
         let first = self.items.get(self.done)?;
         Some(Point::At(first.key().clone()))
     }
 
-    /// What a request by this route carries.
+    /// Returns the items for a request on this route.
     pub fn part(&mut self, route: &Route) -> &[T] {
         let rest = &self.items[self.done..];
         self.covered = part_len(rest, route);
         &rest[..self.covered]
     }
 
-    /// The call is over, well or not: the items it was about. If nothing was ever sent, that is
-    /// all there is, because no time is left.
+    /// Finishes the current call, successful or not, and returns its items. If the call never sent
+    /// a request, the deadline has passed and all remaining items are returned.
     pub fn take(&mut self) -> &[T] {
         let from = self.done;
         self.done = match std::mem::take(&mut self.covered) {

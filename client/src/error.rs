@@ -1,4 +1,4 @@
-//! How calls fail: with proof that nothing happened, or without.
+//! Errors of calls: definite failures and undetermined writes.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,116 +9,117 @@ use tinykv_keys::LimitError;
 
 use crate::attempts::{AttemptLog, Millis};
 
-/// Why a call brought no result. It prints the attempts, one a line; `Debug` prints the
-/// same, because that is what `expect` and a `main` that returns an error show.
+/// The error of a call. `Display` lists the attempts, one per line. `Debug` prints the same text,
+/// because `expect` and a failing `main` use it.
 #[derive(Clone, Error)]
 pub enum Error {
-    /// Nothing was changed, and nothing will be. Every failed read is of this kind.
+    /// The call had no effect and never will. Every failed read returns this variant.
     #[error("{reason}{story}")]
     DefinitelyNot {
-        /// Why.
+        /// The cause of the failure.
         reason: Reason,
-        /// What was tried.
+        /// The attempts of the call.
         story: Box<AttemptLog>,
     },
-    /// The write may have been applied, may yet be, or never; at most once. It was not sent again.
+    /// The write may or may not have been applied, and may still be applied later, at most once.
+    /// The client did not resend it.
     #[error("the fate of the write is unknown: {doubt}{story}")]
     Undetermined {
-        /// Why it is not known.
+        /// The reason the outcome is unknown.
         doubt: Doubt,
-        /// What was tried.
+        /// The attempts of the call.
         story: Box<AttemptLog>,
     },
 }
 
-/// Why nothing was changed: the last thing that stood in the way.
+/// The cause of a definite failure: the last error that the call encountered.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Reason {
-    /// A key or value that no request may carry; nothing was sent.
+    /// A key or value violates the size limits; nothing was sent.
     #[error("{0}")]
     Invalid(#[from] LimitError),
-    /// A request that makes no sense; nothing was sent.
+    /// The request is invalid; nothing was sent.
     #[error("{what}")]
     BadRequest {
-        /// What would be right.
+        /// The rule that the request violates.
         what: &'static str,
     },
-    /// What is stored forbids the update.
+    /// The stored value prevents the update.
     #[error("{0}")]
     Conflict(#[from] Conflict),
-    /// The store will not do this.
+    /// The store rejected the request.
     #[error("the store refuses: {message}")]
     Refused {
-        /// Why.
+        /// The store's explanation.
         message: String,
     },
-    /// A disk has no room.
+    /// A disk is full.
     #[error("disk full: {reason}")]
     DiskFull {
-        /// Which.
+        /// A description of the full disk.
         reason: String,
     },
-    /// The store took no more work until the deadline.
+    /// The store stayed busy until the deadline.
     #[error("the store is busy: {reason}")]
     Busy {
-        /// What it is short of.
+        /// The resource that is exhausted.
         reason: String,
     },
-    /// No leader was found until the deadline.
+    /// No leader was found before the deadline.
     #[error("the region has no leader")]
     NoLeader,
     /// The region kept changing, or could not be found, until the deadline.
     #[error("no store serves the region: {what}")]
     RegionNotFound {
-        /// What the last one said.
+        /// The last error.
         what: String,
     },
-    /// The read could not be served until the deadline.
+    /// The read could not be served before the deadline.
     #[error("the region cannot be read: {what}")]
     NotNow {
-        /// What the last one said.
+        /// The last error.
         what: String,
     },
     /// Placement did not know the region or the store until the deadline.
     #[error("placement has no route for the key: {message}")]
     Unknown {
-        /// What it said.
+        /// Placement's response.
         message: String,
     },
-    /// No placement member could be asked until the deadline, or none of the addresses given can be
-    /// a placement member's, which ends the call at once.
+    /// No placement member was reachable before the deadline. If none of the given addresses can
+    /// belong to a placement member, the call fails immediately.
     #[error("placement cannot be reached: {cause}")]
     PlacementUnreachable {
-        /// What happened last.
+        /// The last error.
         cause: String,
     },
-    /// Placement had no leader until the deadline; its members can be reached.
+    /// Placement's members were reachable but had no leader until the deadline.
     #[error("placement has no leader: {message}")]
     PlacementNoLeader {
-        /// What the last one said.
+        /// The last member's response.
         message: String,
     },
-    /// No store of the region could be asked until the deadline.
+    /// No store of the region was reachable before the deadline.
     #[error("the region's stores cannot be reached: {cause}")]
     StoreUnreachable {
-        /// What happened last.
+        /// The last error.
         cause: String,
     },
-    /// The deadline had passed before anything was tried.
+    /// The deadline passed before the first attempt.
     #[error("the deadline of {} passed before the first attempt", Millis(*limit))]
     NoTime {
-        /// The time allowed.
+        /// The call's time limit.
         limit: Duration,
     },
 }
 
-/// Why what is stored forbids an update. Nothing was changed.
+/// The reason the stored value prevents an update. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Conflict {
-    /// A number cannot be added to this value.
+    /// The value cannot be incremented, because it is not a signed 64-bit decimal integer.
     #[error("the value is not a decimal integer of 64 bits; only such a value can be added to")]
     NotAnInteger,
-    /// The number would be too large or too small.
+    /// The sum would overflow a signed 64-bit integer.
     #[error("the sum would not fit into 64 bits; it is from -2^63 to 2^63-1")]
     Overflow,
     /// The value would be too long.
@@ -129,36 +130,36 @@ pub enum Conflict {
     TooLong,
 }
 
-/// Why a write is undetermined.
+/// The reason a write's outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Doubt {
     /// The connection broke after the request was sent.
     #[error("the connection was lost ({cause})")]
     ConnectionLost {
-        /// How.
+        /// The connection error.
         cause: String,
     },
-    /// No answer came before the deadline.
+    /// No response arrived before the deadline.
     #[error("no answer within {}", Millis(*after))]
     Deadline {
-        /// How long that was.
+        /// The time spent waiting.
         after: Duration,
     },
-    /// The store does not know either, or answered something that proves nothing.
+    /// The store reported an unknown outcome, or returned an inconclusive error.
     #[error("the store says: {message}")]
     Told {
-        /// What it said.
+        /// The store's message.
         message: String,
     },
 }
 
 impl Error {
-    /// Whether the write may have been applied.
+    /// Returns whether the write may have been applied.
     pub fn is_undetermined(&self) -> bool {
         matches!(self, Error::Undetermined { .. })
     }
 
-    /// Whether the call failed because no placement member or no store could be reached.
+    /// Returns whether the call failed because placement or the region's stores were unreachable.
     pub fn is_unreachable(&self) -> bool {
         let Error::DefinitelyNot { reason, .. } = self else {
             return false;
@@ -171,7 +172,7 @@ impl Error {
         )
     }
 
-    /// What about the stored value forbids the update, if that is why it failed.
+    /// Returns the conflict with the stored value, if that caused the failure.
     pub fn conflict(&self) -> Option<Conflict> {
         match self {
             Error::DefinitelyNot {
@@ -182,7 +183,7 @@ impl Error {
         }
     }
 
-    /// The attempts of the call.
+    /// Returns the attempts of the call.
     pub fn attempts(&self) -> &AttemptLog {
         match self {
             Error::DefinitelyNot { story, .. } | Error::Undetermined { story, .. } => story,
@@ -202,12 +203,12 @@ impl Error {
         self
     }
 
-    /// A request that makes no sense.
+    /// Creates the error for an invalid request.
     pub(crate) fn bad_request(what: &'static str) -> Error {
         Error::before(Reason::BadRequest { what })
     }
 
-    /// A refusal before anything was tried.
+    /// Creates a definite failure with an empty attempt log.
     pub(crate) fn before(reason: Reason) -> Error {
         let story = Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO));
         Error::DefinitelyNot { reason, story }
@@ -220,37 +221,38 @@ impl From<LimitError> for Error {
     }
 }
 
-/// How a batch of writes over several regions failed. Each part is one region's share of it, and
-/// was applied as a whole, or not at all, or that is not known.
+/// The error of a batch write over several regions. Each part of the batch belongs to one region
+/// and is atomic: it was applied, was not applied, or is undetermined.
 #[derive(Clone)]
 pub struct BatchError {
     /// Keys that were written.
     pub applied: Vec<Bytes>,
-    /// Keys that were not, part by part, each with why not. At least one part failed.
+    /// The failed parts, each with its keys and its error. Never empty.
     pub failed: Vec<FailedPart>,
 }
 
-/// The share of a batch that one failed request carried.
+/// The part of a batch that was sent in one failed request.
 #[derive(Clone, Debug)]
 pub struct FailedPart {
-    /// Its keys.
+    /// The keys of the part.
     pub keys: Vec<Bytes>,
-    /// Why it failed. If undetermined, either all of `keys` are or will be written, or none.
+    /// The request's error. If it is undetermined, either all of `keys` are eventually written, or
+    /// none.
     pub error: Error,
 }
 
 impl BatchError {
-    /// Whether the writes of some keys are undetermined.
+    /// Returns whether the writes of some keys are undetermined.
     pub fn is_undetermined(&self) -> bool {
         self.failed.iter().any(|part| part.error.is_undetermined())
     }
 
-    /// Whether nothing was written because no store could be reached.
+    /// Returns whether nothing was written because no store could be reached.
     pub fn is_unreachable(&self) -> bool {
         self.applied.is_empty() && self.failed.iter().all(|part| part.error.is_unreachable())
     }
 
-    /// The whole batch refused before anything was sent.
+    /// Creates the error for a batch that failed before anything was sent.
     pub(crate) fn before(keys: Vec<Bytes>, error: Error) -> BatchError {
         BatchError {
             applied: Vec::new(),
@@ -282,13 +284,13 @@ impl fmt::Display for BatchError {
 
 impl std::error::Error for BatchError {}
 
-/// How the removal of a range over several regions failed.
+/// The error of a range deletion over several regions.
 #[derive(Clone, Error)]
 #[error("only the keys below {removed_below:?} were removed: {error}")]
 pub struct RangeError {
-    /// Everything from the range's first key up to here was removed.
+    /// All keys from the start of the range up to this key, exclusive, were removed.
     pub removed_below: Bytes,
-    /// Why the removal stopped here. If undetermined, more may have been removed.
+    /// The error that stopped the deletion. If it is undetermined, more keys may have been removed.
     pub error: Error,
 }
 

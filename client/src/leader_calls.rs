@@ -1,5 +1,5 @@
-//! Calls of a store to the leaders of other regions. It makes them to find out what became of a transaction whose
-//! client has died, to carry that out, and to coordinate a transaction on raw keys.
+//! Calls from a store to the leaders of other regions. A store uses them to check and resolve the
+//! transactions of dead clients, and to coordinate transactions on raw keys.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::Credentials;
 use crate::routing::Point;
 use crate::shell::{Driver, Rpc};
 
-/// See the module.
+/// A store's client for the leaders of other regions.
 #[derive(Debug)]
 pub struct LeaderCalls {
     driver: Driver,
-    /// Raw keys have routes of their own.
+    /// The driver for raw keys, which have their own routes.
     raw: Driver,
 }
 
 impl LeaderCalls {
-    /// Calls in the cluster whose placement driver has these members.
+    /// Creates a client for the cluster with these placement members.
     pub fn new(placements: &[String], credentials: &Credentials) -> LeaderCalls {
         LeaderCalls {
             driver: Driver::new(placements, Asker::Encoded, None, credentials.clone()),
@@ -30,7 +30,8 @@ impl LeaderCalls {
         }
     }
 
-    /// The answer of the leader of a transactional key, wherever that is. `None`: there was none in time.
+    /// Sends a request to the leader of a transactional key's region. Returns `None` if there is no
+    /// response within `patience`.
     pub async fn call(&self, key: Bytes, asked: Asked, patience: Duration) -> Option<Answer> {
         match asked {
             Asked::CheckTxnStatus(request) => {
@@ -66,7 +67,7 @@ impl LeaderCalls {
         }
     }
 
-    /// The same for the leader of a raw key.
+    /// Like `call`, but for a raw key.
     pub async fn call_raw(
         &self,
         key: Bytes,

@@ -1,5 +1,5 @@
-//! The client of TinyKV: finds the region of a key, asks its leader, and reports truthfully
-//! how a call ended.
+//! The TinyKV client: routes each request to the leader of its key's region, and reports whether a
+//! failed call may have taken effect.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,26 +13,29 @@
 //! # }
 //! ```
 //!
-//! Every call ends in one of three ways: with its result; with [`Error::DefinitelyNot`], which
-//! means that nothing was changed and nothing will be; or, writes alone, with
-//! [`Error::Undetermined`], which means that it may have been applied or not. The client repeats what can be
-//! repeated (every read, and a write that was provably not applied) until the call's deadline, and
-//! nothing else: a write whose fate is unknown is never sent again. Errors list the attempts, and
-//! each call is a span of [`tracing`].
+//! Every call ends in one of three ways:
+//!
+//! * It returns its result.
+//! * It returns [`Error::DefinitelyNot`]: the call had no effect and never will.
+//! * A write returns [`Error::Undetermined`]: it may or may not have been applied.
+//!
+//! Until the call's deadline, the client retries reads, and writes that provably were not applied.
+//! It never resends a write whose outcome is unknown. Errors list the attempts, and each call has a
+//! [`tracing`] span.
 //!
 //! [`blocking`] is the same client for programs without an async runtime.
 //!
-//! The parts, from the core outwards; all but the last three do no I/O, read no clock and draw no
-//! randomness, so the simulator drives them as they are:
+//! The components are listed from the core outwards. All but the last three use no I/O, clock or
+//! randomness, so the simulator drives them unchanged:
 //!
-//! * [`routing`]: what is known about regions and stores.
-//! * [`retry`]: the life of one call to a region, with its retries.
-//! * [`batch`], [`walk`] and [`range`]: calls over many regions, cut into calls for one.
-//! * the attempts of a call, the errors, and addresses.
-//! * [`wire`]: the messages of stores and placement, and what an answer amounts to.
-//! * [`RouteFallback`]: routes for times when placement does not answer, in a process that knows regions.
-//! * the shell: connections, the stream that many calls to a store share, the driver of a call.
-//! * [`placement`]: the link to the placement driver, public for TinyKV's own programs alone.
+//! * [`routing`]: the cache of regions and stores.
+//! * [`retry`]: the state machine of one call to a region, including its retries.
+//! * [`batch`], [`walk`] and [`range`]: multi-region calls, split into single-region calls.
+//! * the attempt log, the errors, and addresses.
+//! * [`wire`]: the messages of stores and placement, and the classification of responses.
+//! * [`RouteFallback`]: locally known routes, used when placement does not respond.
+//! * the shell: connections, the batch stream to each store, and the driver of a call.
+//! * [`placement`]: the link to the placement driver, public only for TinyKV's own programs.
 //! * [`RawClient`], and [`blocking`] around it.
 //! * [`TransactionClient`], for transactions over all keys.
 
@@ -63,7 +66,7 @@ mod transaction;
 
 pub mod blocking;
 
-/// The steps of a transaction's commit, without I/O. Public for the simulator alone.
+/// The steps of a transaction's commit, without I/O. Public only for the simulator.
 #[doc(hidden)]
 pub mod commit {
     pub use crate::transaction::commit::{Commit, Refusal, Step};
@@ -96,6 +99,6 @@ pub type Story = AttemptLog;
 #[deprecated(note = "use `Attempt`")]
 pub type Chapter = Attempt;
 
-// A trait has no alias that the compiler could warn of.
+// Traits have no aliases, so this former name cannot carry a deprecation warning.
 #[doc(hidden)]
 pub use route_fallback::RouteFallback as Whereabouts;

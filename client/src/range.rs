@@ -1,8 +1,8 @@
-//! Calls over a range: what to ask of each region, and what its answer means.
+//! Calls over a range: the request for each region, and the handling of its response.
 //!
-//! A [`Visit`] goes through a range by a [`Walk`], one request at a time; its driver makes a
-//! call for [`Visit::point`] and hands over the answer. A visit that is interrupted by an error can
-//! go on where it was.
+//! A [`Visit`] traverses a range with a [`Walk`], one request at a time. Its driver makes a call
+//! for [`Visit::point`] and passes the response back. After an error, a visit can resume from the
+//! same position.
 
 use bytes::Bytes;
 use tinykv_keys::check_key;
@@ -14,24 +14,24 @@ use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
 use crate::wire::Ask;
 
-/// Pairs asked for at a time.
+/// Maximum number of pairs requested per page.
 pub const PAGE_PAIRS: u32 = 1_024;
 
-/// Bytes after which a store cuts a page.
+/// Size in bytes after which a store truncates a page.
 pub const PAGE_BYTES: u32 = 2 << 20;
 
-/// A call over a range, on its way through the regions.
+/// A call over a range that proceeds region by region.
 pub trait Visit {
-    /// What each region is asked.
+    /// The request sent to each region.
     type Request: Ask;
 
-    /// Where the next request goes; `None`: all is done.
+    /// Returns the routing point of the next request, or `None` if the visit is complete.
     fn point(&self) -> Option<Point>;
 
-    /// The request for what is left in a region.
+    /// Builds the request for the remaining part of the range in a region.
     fn request(&self, route: &Route) -> Self::Request;
 
-    /// The region that the route shows has answered the last request.
+    /// Handles the response to the last request, which was served on `route`.
     fn on_answer(&mut self, route: &Route, response: <Self::Request as Ask>::Response);
 }
 
@@ -42,14 +42,15 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// The removal of the keys from `lower` to below `upper`; an empty `upper`: all from there.
+    /// Creates a removal of the keys in `lower..upper`. An empty `upper` means unbounded.
     pub fn new(lower: Bytes, upper: Bytes) -> Removal {
         Removal {
             walk: Walk::new(Direction::Forward, lower, upper),
         }
     }
 
-    /// What is left of the range: first key, and end (empty: none). All below was removed.
+    /// Returns the start and end of the remaining range; an empty end means unbounded. The range's
+    /// keys below that start have been removed.
     pub fn rest(&self) -> (&Bytes, &Bytes) {
         self.walk.rest()
     }
@@ -85,7 +86,7 @@ pub struct Count {
 }
 
 impl Count {
-    /// Counts from `lower` to below `upper`; an empty `upper`: all from there.
+    /// Creates a count of the keys in `lower..upper`. An empty `upper` means unbounded.
     pub fn new(lower: Bytes, upper: Bytes) -> Count {
         Count {
             walk: Walk::new(Direction::Forward, lower, upper),
@@ -120,28 +121,28 @@ impl Visit for Count {
     }
 }
 
-/// A checksum over a range: two ranges with the same keys and values have the same.
+/// A checksum over a range. Ranges with the same keys and values have equal checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checksum {
-    /// CRC-64 of each key and value together, combined by exclusive or: neither the order nor the
-    /// regions matter.
+    /// The XOR of the CRC-64 of each key-value pair. It is independent of order and region
+    /// boundaries.
     pub crc64_xor: u64,
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Bytes of keys and values.
+    /// Total size of keys and values, in bytes.
     pub bytes: u64,
 }
 
-/// Sums up the checksums of a range.
+/// Combines the per-region checksums of a range.
 #[derive(Clone, Debug)]
 pub struct Sum {
     walk: Walk,
-    /// Of what was visited so far.
+    /// The checksum of the regions visited so far.
     pub sum: Checksum,
 }
 
 impl Sum {
-    /// A checksum from `lower` to below `upper`; an empty `upper`: all from there.
+    /// Creates a checksum of the keys in `lower..upper`. An empty `upper` means unbounded.
     pub fn new(lower: Bytes, upper: Bytes) -> Sum {
         Sum {
             walk: Walk::new(Direction::Forward, lower, upper),
@@ -173,23 +174,23 @@ impl Visit for Sum {
     }
 }
 
-/// What to scan. The default is everything, from the lowest key up.
+/// The parameters of a scan. The default scans all keys in ascending order.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
     /// First key of the range.
     pub lower: Bytes,
-    /// First key after the range; empty means that there is none.
+    /// First key after the range; empty means unbounded.
     pub upper: Bytes,
-    /// From which end to go.
+    /// The order of the scan.
     pub direction: Direction,
-    /// Leave out the values; they come as empty.
+    /// Whether to omit the values, which are then returned as empty.
     pub keys_only: bool,
-    /// How many pairs at most.
+    /// Maximum number of pairs to return.
     pub limit: Option<u64>,
 }
 
 impl Scan {
-    /// Every key that begins with a prefix, from the lowest up.
+    /// Creates an ascending scan of all keys that begin with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Scan {
         let lower = prefix.into();
         Scan {
@@ -200,7 +201,7 @@ impl Scan {
     }
 }
 
-/// The first key after those that begin with a prefix; empty if there is none.
+/// Returns the first key after all keys that begin with `prefix`; empty if there is none.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -212,7 +213,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from(end)
 }
 
-/// Refuses a bound that is longer than a key can be; an empty one is no bound.
+/// Rejects a bound that exceeds the maximum key length. An empty bound means unbounded.
 pub(crate) fn check_bound(bound: &[u8]) -> Result<(), Error> {
     match check_key(bound) {
         Err(tinykv_keys::LimitError::EmptyKey) | Ok(()) => Ok(()),
@@ -226,18 +227,19 @@ pub struct Pages {
     walk: Walk,
     direction: Direction,
     keys_only: bool,
-    /// Pairs still wanted, those in `page` not counted.
+    /// Number of pairs still to read, excluding those in `page`.
     left: u64,
-    /// Whether the pages tell how long keys will live.
+    /// Whether pages include each key's remaining time to live.
     with_ttls: bool,
-    /// What the last page brought, in the order of the scan.
+    /// The pairs of the last page, in scan order.
     pub page: Vec<KvPair>,
-    /// Milliseconds that each key of the page has left, 0 for ever; empty if the store did not tell.
+    /// The remaining time to live of each key in `page`, in milliseconds; 0 means no expiry. Empty
+    /// if the store did not report them.
     pub ttls_ms: Vec<u64>,
 }
 
 impl Pages {
-    /// A scan that has read nothing yet.
+    /// Creates a scan positioned at the start of its range.
     pub fn new(scan: Scan) -> Pages {
         Pages {
             walk: Walk::new(scan.direction, scan.lower, scan.upper),
@@ -250,7 +252,7 @@ impl Pages {
         }
     }
 
-    /// A scan whose pages tell how long keys will live.
+    /// Creates a scan whose pages include each key's remaining time to live.
     pub fn with_ttls(scan: Scan) -> Pages {
         Pages {
             with_ttls: true,
@@ -258,12 +260,12 @@ impl Pages {
         }
     }
 
-    /// What is left of the range: first key, and end (empty: none).
+    /// Returns the start and end of the remaining range; an empty end means unbounded.
     pub fn rest(&self) -> (&Bytes, &Bytes) {
         self.walk.rest()
     }
 
-    /// Pairs that the next page has at most.
+    /// Returns the maximum number of pairs in the next page.
     fn limit(&self) -> u32 {
         u32::try_from(self.left)
             .unwrap_or(PAGE_PAIRS)

@@ -1,4 +1,4 @@
-//! Routes for times when placement does not answer.
+//! Fallback routes, used when placement does not respond.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -10,25 +10,25 @@ use tonic::codegen::{BoxFuture, Service, http};
 
 use crate::routing::{Point, Route, StoreId};
 
-/// Regions and stores that this process knows without placement: a store knows the regions that it has
-/// replicas of. The client uses them when placement does not answer, so that calls for these regions
-/// succeed without it.
+/// A local source of routes and store addresses. A store, for example, knows the regions of its own
+/// replicas. The client uses this source when placement does not respond, so calls to these regions
+/// still succeed.
 ///
-/// What it says is a hint, as everything about routes is ([`crate::routing`]).
+/// Like all routes, its results are only hints ([`crate::routing`]).
 pub trait RouteFallback: fmt::Debug + Send + Sync + 'static {
-    /// The region that contains a point, if it is known.
+    /// Returns the region that contains a point, if known.
     fn route(&self, point: &Point) -> Option<Route>;
 
-    /// Where a store is, `host:port`, if that is known.
+    /// Returns a store's `host:port`, if known.
     fn address(&self, store: StoreId) -> Option<String>;
 
-    /// The store of this process, if there is one: calls for it take no connection.
+    /// Returns the store in this process, if any. Calls to it need no connection.
     fn own_store(&self) -> Option<OwnStore> {
         None
     }
 }
 
-/// A store in the same process. It is a service as a connection is, without one.
+/// A store in the same process. It implements the same service interface as a connection.
 #[derive(Clone)]
 pub struct OwnStore {
     id: StoreId,
@@ -37,11 +37,11 @@ pub struct OwnStore {
 
 type Serve = dyn Fn(http::Request<Body>) -> Served + Send + Sync;
 
-/// The answer to a request.
+/// The future of a response.
 type Served = BoxFuture<http::Response<Body>, Infallible>;
 
 impl OwnStore {
-    /// The store with this id, whose gRPC services answer by `serve`.
+    /// Creates a handle to the store `id`, whose gRPC requests are handled by `serve`.
     pub fn new(
         id: StoreId,
         serve: impl Fn(http::Request<Body>) -> Served + Send + Sync + 'static,
@@ -50,7 +50,7 @@ impl OwnStore {
         OwnStore { id, serve }
     }
 
-    /// Which store it is.
+    /// Returns the store's ID.
     pub fn id(&self) -> StoreId {
         self.id
     }

@@ -1,38 +1,37 @@
 //! A walk over a range, region by region, in either direction.
 //!
-//! A walk knows how far it has come, as a key and not as a region. So it visits every key of its
-//! range exactly once, whatever is split or merged meanwhile (C4): each page was served by a store
-//! that checked the epoch of the route it was asked by, and the next page begins where that one
-//! ended.
+//! A walk tracks its position as a key, not as a region. It therefore visits every key of its range
+//! exactly once, even if regions split or merge (C4): the store that serves a page checks the
+//! route's epoch, and each page starts where the previous one ended.
 
 use bytes::Bytes;
 use tinykv_mutants::{Mutant, planted};
 
 use crate::routing::{Point, Route};
 
-/// From which end of a range to go.
+/// The order in which a range is traversed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Direction {
-    /// From the lowest key up.
+    /// Ascending key order.
     #[default]
     Forward,
-    /// From the highest key down.
+    /// Descending key order.
     Reverse,
 }
 
-/// What is left of a range.
+/// The unvisited part of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Walk {
     direction: Direction,
-    /// First key that is left.
+    /// The start of the remaining range, inclusive.
     lower: Bytes,
-    /// First key after what is left; empty means that there is none.
+    /// The end of the remaining range, exclusive; empty means unbounded.
     upper: Bytes,
     done: bool,
 }
 
 impl Walk {
-    /// A walk over the keys from `lower` to below `upper`; an empty `upper` means all from there.
+    /// Creates a walk over the keys in `lower..upper`. An empty `upper` means unbounded.
     pub fn new(direction: Direction, lower: Bytes, upper: Bytes) -> Walk {
         let done = !upper.is_empty() && lower >= upper;
         Walk {
@@ -43,12 +42,12 @@ impl Walk {
         }
     }
 
-    /// Whether nothing is left.
+    /// Returns whether the whole range has been visited.
     pub fn is_done(&self) -> bool {
         self.done
     }
 
-    /// Where the next page is.
+    /// Returns the routing point of the next page.
     pub fn point(&self) -> Point {
         match self.direction {
             Direction::Forward => Point::At(self.lower.clone()),
@@ -56,17 +55,18 @@ impl Walk {
         }
     }
 
-    /// The same; `None` if nothing is left.
+    /// Returns the routing point of the next page, or `None` if the walk is complete.
     pub fn next_point(&self) -> Option<Point> {
         (!self.done).then(|| self.point())
     }
 
-    /// What is left of the range: first key, and end (empty: none).
+    /// Returns the start and end of the remaining range; an empty end means unbounded.
     pub fn rest(&self) -> (&Bytes, &Bytes) {
         (&self.lower, &self.upper)
     }
 
-    /// The part of the rest that lies in a region: first key, and end (empty: none).
+    /// Returns the start and end of the remaining range, clamped to a region. An empty end means
+    /// unbounded.
     pub fn rest_in(&self, route: &Route) -> (Bytes, Bytes) {
         let lower = (&self.lower).max(&route.start).clone();
         let upper = match (self.upper.is_empty(), route.end.is_empty()) {
@@ -77,7 +77,7 @@ impl Walk {
         (lower, upper)
     }
 
-    /// The page ended early: a forward walk goes on from this key, a reverse one below it.
+    /// Resumes after a page that ended early: a forward walk at this key, a reverse walk below it.
     pub fn go_on_from(&mut self, key: Bytes) {
         match self.direction {
             Direction::Forward => self.lower = key,
@@ -86,7 +86,7 @@ impl Walk {
         self.done = !self.upper.is_empty() && self.lower >= self.upper;
     }
 
-    /// Everything of the rest that lies in this region has been visited.
+    /// Marks the rest of this region as visited.
     pub fn finish_region(&mut self, route: &Route) {
         let at_edge = match self.direction {
             Direction::Forward => &route.end,
@@ -105,7 +105,7 @@ impl Walk {
     }
 }
 
-/// The least key above a key.
+/// Returns the smallest key that is greater than `key`.
 pub fn successor(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);

@@ -1,4 +1,4 @@
-//! What is an address, and what is told about what is none.
+//! Tests of address parsing and its error messages.
 
 use proptest::prelude::*;
 use tonic::transport::Uri;
@@ -84,8 +84,7 @@ fn a_list_is_refused_for_one_wrong_address() {
 }
 
 proptest! {
-    /// What is let through can be connected to: nothing is found wrong with it only after the
-    /// deadline.
+    /// Every accepted address is usable, so a malformed one never surfaces only at the deadline.
     #[test]
     fn an_address_that_is_taken_names_a_host_and_a_port(
         text in "(http://)?[a-c0-9.:@%?#\\[\\]_ ,é-]{0,12}(:[0-9]{1,5})?/?"

@@ -1,4 +1,4 @@
-//! The calls, one by one.
+//! Blocking wrappers of the async client's calls.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::{
     BatchError, Checksum, Error, Expired, Expiry, Location, PutOptions, RangeError, Scan, Swap,
 };
 
-/// One key.
+/// Single-key calls.
 impl RawClient {
     /// See [`crate::RawClient::get`].
     pub fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
@@ -103,7 +103,7 @@ impl RawClient {
     }
 }
 
-/// Many keys.
+/// Multi-key calls.
 impl RawClient {
     /// See [`crate::RawClient::batch_get`].
     pub fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {

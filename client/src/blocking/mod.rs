@@ -1,4 +1,4 @@
-//! The client for programs without an async runtime: every call waits for its result.
+//! The client for programs without an async runtime: every call blocks until its result is ready.
 //!
 //! ```no_run
 //! use tinykv_client::blocking::RawClient;
@@ -13,13 +13,13 @@
 //! # }
 //! ```
 //!
-//! Each method is the one of [`crate::RawClient`] with the same name, errors and deadlines
-//! included. The network is served by one thread that a client and its clones share; it ends with
-//! the last of them.
+//! Each method behaves like the method of the same name on [`crate::RawClient`], including errors
+//! and deadlines. A client and its clones share one network thread, which exits when the last of
+//! them is dropped.
 //!
-//! Calls may be made from any thread, also from one that runs async tasks: there they hold up the
-//! tasks of that thread until the result is there, at most until the deadline, but they do not wait
-//! for them. In async code the other client is the better one.
+//! Calls may be made from any thread, even one that runs async tasks. There, a call blocks that
+//! thread's tasks until it returns, at the latest at its deadline, but it never depends on them.
+//! Prefer the async client in async code.
 
 mod calls;
 mod scan;
@@ -30,8 +30,8 @@ use worker::Worker;
 
 pub use scan::Pairs;
 
-/// A client for raw keys whose calls wait for their results. Cloning is cheap; clones share
-/// connections, routes and the thread that serves them, and may be used by many threads at once.
+/// A blocking client for raw keys. Cloning is cheap. Clones share connections, routes and the
+/// network thread, and may be used by many threads at once.
 #[derive(Clone, Debug)]
 pub struct RawClient {
     client: crate::RawClient,
@@ -39,20 +39,19 @@ pub struct RawClient {
 }
 
 impl RawClient {
-    /// A client of the cluster whose placement driver has these members, `host:port` each
-    /// ([`PlacementAddresses`](crate::PlacementAddresses) checks them before); some of them are
-    /// enough.
+    /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
+    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance.
     ///
     /// # Errors
-    /// When none answers before the deadline, or the system has no thread left.
+    /// Fails if no member responds before the deadline, or if the network thread cannot be started.
     pub fn connect(placements: &[String], options: Options) -> Result<RawClient, Error> {
         RawClient::connect_with(placements, options, crate::Credentials::default())
     }
 
-    /// The same with TLS and an identity.
+    /// Like `connect`, but with TLS and an identity.
     ///
     /// # Errors
-    /// As [`RawClient::connect`], or the identity is refused.
+    /// Fails like [`RawClient::connect`], or if the identity is rejected.
     pub fn connect_with(
         placements: &[String],
         options: Options,
@@ -66,7 +65,7 @@ impl RawClient {
         Ok(RawClient { client, worker })
     }
 
-    /// The same client with other options, sharing everything.
+    /// Returns a clone of the client with different options.
     pub fn with_options(&self, options: Options) -> RawClient {
         RawClient {
             client: self.client.with_options(options),

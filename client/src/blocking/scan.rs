@@ -6,20 +6,20 @@ use super::RawClient;
 use super::worker::Worker;
 use crate::{Error, Scan, ScanStream};
 
-/// Pairs of a range in the order of the scan, read page by page as they are asked for; what
-/// [`ScanStream`] says of them holds here, too.
+/// An iterator over the pairs of a range, in scan order. It reads pages on demand and has the same
+/// guarantees as [`ScanStream`].
 ///
-/// After an error the scan can go on where it was: the next pair is asked for anew, so a loop that
-/// skips errors may not end. `collect::<Result<Vec<_>, _>>()` and `?` stop at the first.
+/// After an error, the next call retries from the same position, so a loop that skips errors may
+/// never end. `collect::<Result<Vec<_>, _>>()` and `?` stop at the first error.
 #[derive(Debug)]
 pub struct Pairs {
     worker: Worker,
-    /// There but while a page is read.
+    /// `None` only while a page is being read.
     stream: Option<ScanStream>,
 }
 
 impl RawClient {
-    /// Begins a scan. Nothing is read before the first pair is asked for.
+    /// Starts a scan. Nothing is read until the first pair is requested.
     pub fn scan(&self, scan: Scan) -> Pairs {
         Pairs {
             worker: self.worker.clone(),

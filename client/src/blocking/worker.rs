@@ -1,4 +1,4 @@
-//! The thread that serves the network for callers that wait.
+//! The network thread of the blocking client.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 
 use crate::{Error, Reason};
 
-/// A thread with a runtime of its own. Clones are the same one; it ends with the last, which may be
-/// dropped anywhere.
+/// A handle to a thread with its own runtime. Clones share the thread. It exits when the last
+/// handle is dropped, which is safe in any context.
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     runtime: Handle,
@@ -44,10 +44,10 @@ impl Worker {
         })
     }
 
-    /// Runs something on the thread and waits for what it returns.
+    /// Runs a future on the worker thread and blocks until it completes.
     ///
-    /// It is not polled here: a thread that runs tasks has a budget for them, and what is polled
-    /// beyond it wakes only after the task that waits.
+    /// The future is not polled on the calling thread. If that thread runs async tasks, a future
+    /// that exhausts their cooperative budget would be woken only after the blocked task yields.
     pub(super) fn wait<T: Send + 'static>(
         &self,
         call: impl Future<Output = T> + Send + 'static,

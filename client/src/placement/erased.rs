@@ -17,7 +17,7 @@ pub(super) type AnyResponse = Box<dyn Any + Send>;
 
 /// A [`PlacementRequest`] of any type.
 pub(super) trait AnyRequest: Sync {
-    /// Returns how often the request may arrive.
+    /// Returns the request's delivery guarantee.
     fn delivery(&self) -> Delivery;
 
     /// Sends a copy of the request with the header and the metadata of `envelope`. The inner error

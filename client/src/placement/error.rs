@@ -1,69 +1,69 @@
-//! How calls to the placement driver fail.
+//! Errors of calls to the placement driver.
 
 use tinykv_proto::pdpb;
 
 use crate::retry::LookupFailure;
 
-/// Why a call to the placement driver brought no result.
+/// The error of a call to the placement driver.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No member answers.
+    /// No member is reachable.
     #[error("no placement member answers at {addresses}: {reason}")]
     Unreachable {
         /// The addresses that were given.
         addresses: String,
-        /// What happened at one of them.
+        /// The error at one of the addresses.
         reason: String,
     },
-    /// Members answer, but none leads now. The request was not carried out.
+    /// Members are reachable, but there is no leader. The request was not executed.
     #[error("the placement driver has no leader ({message})")]
     NoLeader {
-        /// What a member said.
+        /// A member's response.
         message: String,
     },
-    /// The leader did not answer a request that may be repeated.
+    /// The leader did not respond to a request that is safe to retry.
     #[error("the placement driver did not answer ({cause})")]
     NoAnswer {
-        /// What happened.
+        /// The underlying error.
         cause: String,
     },
-    /// The leader did not answer, and may have carried out a request that must not be repeated.
-    #[error("the placement driver did not answer, and may have carried out the request ({cause})")]
+    /// The leader did not respond, and may have executed a request that must not be retried.
+    #[error("the placement driver did not answer, and may have executed the request ({cause})")]
     Undetermined {
-        /// What happened.
+        /// The underlying error.
         cause: String,
     },
-    /// Placement refuses the request.
+    /// Placement rejected the request.
     #[error("the placement driver refuses the request: {message}")]
     Refused {
-        /// The kind of refusal.
+        /// The kind of error.
         kind: pdpb::ErrorType,
-        /// Its reason, as a sentence.
+        /// Placement's explanation.
         message: String,
     },
-    /// Placement does not accept the caller's identity. A store waits for that to be mended.
+    /// Placement rejected the caller's identity. A store keeps retrying until that is fixed.
     #[error("the placement driver refuses the connection: {message}")]
     Unauthenticated {
-        /// Its reason, as a sentence.
+        /// Placement's explanation.
         message: String,
     },
-    /// The placement driver is of a release that does not know the request.
+    /// The placement driver's release does not support the request.
     #[error("the placement driver is too old for this request")]
     Unsupported,
-    /// A member of another cluster's placement driver answers.
+    /// The responding member belongs to another cluster.
     #[error("the placement driver at {address} belongs to cluster {theirs}, not to cluster {ours}")]
     OtherCluster {
-        /// Where it answers.
+        /// The member's address.
         address: String,
-        /// Its cluster.
+        /// The member's cluster ID.
         theirs: u64,
-        /// The expected cluster.
+        /// The expected cluster ID.
         ours: u64,
     },
 }
 
 impl CallError {
-    /// Whether a later call may succeed.
+    /// Returns whether a later call may succeed.
     pub fn is_temporary(&self) -> bool {
         !matches!(
             self,
@@ -71,7 +71,7 @@ impl CallError {
         )
     }
 
-    /// Whether another member may do better.
+    /// Returns whether the call may succeed at another member.
     pub(super) fn is_about_member(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! What the link knows of the members of the placement driver.
+//! The link's view of the placement driver's members.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use tinykv_proto::pdpb;
 use super::CallError;
 use crate::address::{self, ADDRESSES_MAX, Address, AddressError};
 
-/// The members are asked again which one leads after this long, though nothing failed: members are added
-/// and removed, and a link that knows only removed ones cannot find placement any more.
+/// Interval at which the leader and the member list are refreshed even without a failure. Members
+/// are added and removed, and a link that knows only removed members cannot find placement.
 const LEADER_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The members.
+/// The known placement members and their leader.
 #[derive(Debug)]
 pub(super) struct Members {
-    /// The addresses of members: first the given ones, then the learnt ones.
+    /// The members' addresses: first the given ones, then the discovered ones.
     addresses: Vec<Address>,
-    /// How many of them were given.
+    /// Number of given addresses.
     given: usize,
     /// The error of a given address that cannot be used; `addresses` does not hold it.
     refusal: Option<AddressError>,
-    /// Where something else answered than a placement member.
+    /// Addresses whose server is not a placement member.
     non_members: Vec<Address>,
-    /// The position of the member to ask first the next time that no leader is known.
+    /// The index of the member to query first in the next search for the leader.
     next: usize,
-    /// The member that leads, if that is known.
+    /// The leader, if known.
     leader: Option<Address>,
-    /// When the members were last asked for the leader, or began to be.
+    /// The start time of the last refresh of the leader.
     asked: Duration,
-    /// The cluster; 0 until a member has answered.
+    /// The cluster ID; 0 until a member has responded.
     cluster_id: u64,
 }
 
 impl Members {
-    /// Nothing but these addresses is known, `host:port` each, perhaps with `http://`.
+    /// Creates the list from `host:port` addresses, each optionally prefixed with `http://`.
     pub(super) fn new<A: AsRef<str>>(given: &[A]) -> Members {
         let mut addresses: Vec<Address> = Vec::with_capacity(given.len());
         let mut refusal = None;
@@ -56,25 +56,25 @@ impl Members {
         }
     }
 
-    /// The addresses that were given, separated by commas.
+    /// Returns the given addresses, separated by commas.
     pub(super) fn given(&self) -> String {
         let given = self.addresses.iter().take(self.given);
         let given: Vec<&str> = given.map(Address::as_str).collect();
         given.join(",")
     }
 
-    /// The cluster's id; 0 until a member has answered.
+    /// Returns the cluster ID; 0 until a member has responded.
     pub(super) fn cluster_id(&self) -> u64 {
         self.cluster_id
     }
 
-    /// The id that members have to tell.
+    /// Sets the cluster ID that members must report.
     pub(super) fn set_cluster_id(&mut self, cluster_id: u64) {
         self.cluster_id = cluster_id;
     }
 
-    /// The member that leads, as far as is known. Once that is old, one caller gets nothing and has
-    /// to ask the members.
+    /// Returns the cached leader. Once the cache is stale, one caller gets `None` and must query
+    /// the members.
     pub(super) fn leader(&mut self, now: Duration) -> Option<Address> {
         let is_old = now.saturating_sub(self.asked) >= LEADER_AGE_MAX;
         if is_old {
@@ -83,15 +83,16 @@ impl Members {
         self.leader.clone().filter(|_| !is_old)
     }
 
-    /// Something else than a placement member answered there. Later, a member may have left its
-    /// address to another process, so this counts only until the first member is found.
+    /// Records that the server at `address` is not a placement member. Has no effect once a member
+    /// has been found, because another process may later reuse a member's address.
     pub(super) fn add_non_member(&mut self, address: &Address) {
         if self.cluster_id == 0 && !self.non_members.contains(address) {
             self.non_members.push(address.clone());
         }
     }
 
-    /// Why waiting is of no use: none of the addresses given can be a placement member's.
+    /// Returns an error message if none of the given addresses can belong to a placement member,
+    /// which makes retrying useless.
     pub(super) fn wrong_address(&self) -> Option<String> {
         let is_non_member = |address| self.non_members.contains(address);
         if self.cluster_id != 0 || !self.addresses.iter().all(is_non_member) {
@@ -101,7 +102,7 @@ impl Members {
         refusal.or_else(|| self.non_members.first().map(address::not_placement))
     }
 
-    /// All members in the order to ask them; the next time another one is first.
+    /// Returns all members in query order. Each call starts with a different member.
     pub(super) fn in_turn(&mut self) -> Vec<Address> {
         let mut members = self.addresses.clone();
         let count = members.len();
@@ -112,22 +113,23 @@ impl Members {
         members
     }
 
-    /// A member named the leader, and is believed.
+    /// Records the leader that a member reported.
     pub(super) fn set_leader(&mut self, address: Address) {
         self.leader = Some(address);
     }
 
-    /// This member does not answer, or does not lead any more.
+    /// Clears the cached leader if it is `address`, which is unresponsive or has lost the
+    /// leadership.
     pub(super) fn forget_leader(&mut self, address: &Address) {
         self.leader.take_if(|leader| leader == address);
     }
 
-    /// The members have to be asked which one leads.
+    /// Clears the cached leader.
     pub(super) fn forget_any_leader(&mut self) {
         self.leader = None;
     }
 
-    /// Takes the list of members from one of them; returns the address of the leader.
+    /// Updates the member list from a member's response, and returns the leader's address.
     pub(super) fn learn(
         &mut self,
         member: &Address,

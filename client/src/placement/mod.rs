@@ -1,16 +1,17 @@
 //! The link to the placement driver: for TinyKV's own programs.
 //!
-//! [`Link`] knows the members' addresses, finds the member that leads, and sends requests to it. The
-//! client looks up regions with it; stores, `tinykv-ctl` and the tests use the same link, and it is public
-//! for them alone. Other programs need [`RawClient`](crate::RawClient); what is here may change with
-//! each release.
+//! [`Link`] keeps the members' addresses, finds the leader, and sends requests to it. The client
+//! uses it to look up regions. It is public only because stores, `tinykv-ctl` and the tests use it
+//! too. Other programs should use [`RawClient`](crate::RawClient); this module may change in any
+//! release.
 //!
-//! Some of the members are enough, and any of them may be down: the link asks all members that it knows
-//! which one leads, and learns of further members from their answers. After a failure it forgets the
-//! leader and asks again. During an election members hold their answers until there is a leader.
+//! A subset of the members is enough, and any of them may be down. The link asks all known members
+//! for the leader, and discovers further members from their responses. After a failure it forgets
+//! the leader and asks again. During an election, members delay their responses until there is a
+//! leader.
 //!
-//! A [`Link::call`] is one attempt. [`Link::call_until_answered`] repeats it, and [`repeat`] is the loop
-//! under both this and the stores' calls: nothing else sends a request to placement a second time.
+//! [`Link::call`] makes one attempt, and [`Link::call_until_answered`] retries it. Both that method
+//! and the stores' calls use [`repeat`], the only loop that resends requests to placement.
 
 mod erased;
 mod error;
@@ -40,17 +41,17 @@ pub use error::CallError;
 pub(crate) use request::GetPrevRegionRequest;
 pub use request::{Delivery, PlacementRequest};
 
-/// How long the leader may be silent before the members are asked who leads.
+/// Time without a response from the leader before the members are asked for the current leader.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// How much later than one member the next is asked who leads.
+/// Delay between the leader queries to successive members.
 const STAGGER: Duration = Duration::from_millis(50);
 
-/// How long one attempt of [`Link::call_until_answered`] may take. A little more than placement's own
+/// Timeout of one attempt of [`Link::call_until_answered`]. Slightly longer than a placement
 /// election.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The wait between its attempts.
+/// Delay between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The link to the placement driver.
@@ -59,33 +60,33 @@ pub struct Link {
     clock: Clock,
     connections: Arc<Connections>,
     members: Mutex<Members>,
-    /// What the header of each request says of its sender; the cluster's id is kept by `members`.
+    /// The sender fields of each request header. The cluster ID is kept in `members`.
     sender: Mutex<pdpb::RequestHeader>,
     /// The value of `tinykv_proto::ASKER_METADATA` in each request, if there is one.
     key_view: Option<&'static str>,
     /// See [`Link::denial`].
     denial: Mutex<Option<String>>,
-    /// How long a call may take.
+    /// The timeout of a call.
     timeout: Duration,
 }
 
-/// The member that leads.
+/// The placement leader.
 #[derive(Clone, Debug)]
 pub struct Leader {
-    /// Where it listens.
+    /// The leader's address.
     pub address: Address,
-    /// A connection to it.
+    /// A connection to the leader.
     pub channel: Channel,
 }
 
 impl Link {
-    /// A link over some of the members, `host:port` each, perhaps with `http://`. A call may take so
-    /// long.
+    /// Creates a link from the `host:port` addresses of some members, each optionally prefixed with
+    /// `http://`. `timeout` limits each call.
     pub fn new<A: AsRef<str>>(addresses: &[A], timeout: Duration) -> Link {
         Link::new_with(addresses, timeout, Credentials::default())
     }
 
-    /// The same with TLS and an identity.
+    /// Like `new`, but with TLS and an identity.
     pub fn new_with<A: AsRef<str>>(
         addresses: &[A],
         timeout: Duration,
@@ -96,7 +97,7 @@ impl Link {
         Link::over(clock, connections, addresses, timeout)
     }
 
-    /// The same over connections that are there already.
+    /// Like `new`, but uses an existing connection pool.
     pub(crate) fn over<A: AsRef<str>>(
         clock: Clock,
         connections: Arc<Connections>,
@@ -114,14 +115,14 @@ impl Link {
         }
     }
 
-    /// Has each request say how its keys are to be read.
+    /// Sets the key format that each request declares in its metadata.
     pub(crate) fn with_key_view(mut self, key_view: &'static str) -> Link {
         self.key_view = Some(key_view);
         self
     }
 
-    /// From now on the header of each request tells this of its sender. A cluster id in it is the only
-    /// one that members may have.
+    /// Sets the sender fields of all later request headers. If `sender` has a cluster ID, members
+    /// must report that ID.
     pub fn set_sender(&self, sender: pdpb::RequestHeader) {
         if sender.cluster_id != 0 {
             self.members.lock().set_cluster_id(sender.cluster_id);
@@ -129,17 +130,17 @@ impl Link {
         *self.sender.lock() = sender;
     }
 
-    /// The credentials that it connects with.
+    /// Returns the credentials that the link connects with.
     pub fn credentials(&self) -> &Credentials {
         &self.connections.credentials
     }
 
-    /// Why placement refused the identity in its latest answer, if it did.
+    /// Returns the reason if placement's latest response rejected the identity.
     pub(crate) fn denial(&self) -> Option<String> {
         self.denial.lock().clone()
     }
 
-    /// The header of a request.
+    /// Returns the header for a request.
     pub fn header(&self) -> pdpb::RequestHeader {
         pdpb::RequestHeader {
             cluster_id: self.cluster_id(),
@@ -147,15 +148,15 @@ impl Link {
         }
     }
 
-    /// The cluster's id; 0 until a member has answered.
+    /// Returns the cluster ID; 0 until a member has responded.
     pub fn cluster_id(&self) -> u64 {
         self.members.lock().cluster_id()
     }
 
-    /// The member that leads, for streams.
+    /// Returns a connection to the leader, for streaming calls.
     ///
     /// # Errors
-    /// No member leads, or none answers.
+    /// Fails if there is no leader or no member responds.
     pub async fn leader(&self) -> Result<Leader, CallError> {
         let deadline = self.clock.now() + self.timeout;
         let address = self.known_leader(deadline).await?;
@@ -173,7 +174,7 @@ impl Link {
         Err(CallError::NoLeader { message })
     }
 
-    /// Forgets which member leads, so that the next call asks for it.
+    /// Clears the cached leader, so that the next call looks it up.
     pub fn forget_leader(&self) {
         self.members.lock().forget_any_leader();
     }
@@ -187,9 +188,8 @@ impl Link {
         self.call_by(request, deadline).await
     }
 
-    /// Sends a request to the leader until it is answered, through elections. When no member answers at
-    /// all, the call fails at once. A request that must arrive at most once is repeated only if it
-    /// provably was not taken.
+    /// Sends a request to the leader and retries through elections. Fails immediately if no member
+    /// is reachable. An at-most-once request is retried only if it provably was not accepted.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -215,11 +215,11 @@ impl Link {
         .await
     }
 
-    /// Sends a request to the leader, once, until this time on the link's clock.
+    /// Sends a request to the leader once, with a deadline on the link's clock.
     ///
-    /// Placement may hold a look-up open for a while, so silence alone proves nothing. While it lasts,
-    /// the members are asked again and again who leads; the request goes to another leader as soon as
-    /// there is one, unless it must arrive at most once.
+    /// Placement may delay a lookup, so a slow response does not prove a failure. While waiting,
+    /// this method polls the members for the leader. It resends the request as soon as the leader
+    /// changes, unless the request must arrive at most once.
     pub(crate) async fn call_by<R: PlacementRequest>(
         &self,
         request: R,
@@ -270,7 +270,8 @@ impl Link {
         }
     }
 
-    /// What the failure of a request to the leader means for the call.
+    /// Converts the failure of a request to the leader into the call's error, and clears the cached
+    /// leader if it is at fault.
     fn on_failure(&self, leader: &Address, delivery: Delivery, error: CallError) -> CallError {
         if error.is_about_member() {
             self.members.lock().forget_leader(leader);
@@ -284,7 +285,7 @@ impl Link {
         }
     }
 
-    /// The member that leads, asked for if it is not known.
+    /// Returns the cached leader, or looks it up.
     async fn known_leader(&self, deadline: Duration) -> Result<Address, CallError> {
         let known = self.members.lock().leader(self.clock.now());
         match known {
@@ -293,9 +294,9 @@ impl Link {
         }
     }
 
-    /// Asks the members which one leads: one after the other, without waiting long for any of them, so
-    /// that members that are down cost little. The first answer counts; but only a silent leader itself
-    /// can say that it still leads, as others may not have noticed yet that it is gone.
+    /// Asks the members for the leader. The queries are staggered and concurrent, so members that
+    /// are down add little delay. The first response wins. However, only the `silent` leader itself
+    /// can confirm that it still leads, because others may not have noticed its failure yet.
     pub(crate) async fn find_leader(
         &self,
         deadline: Duration,
@@ -321,7 +322,7 @@ impl Link {
                     return Ok(leader);
                 }
                 Ok(_) => {}
-                // The answer of one member tells more than the silence of another.
+                // One member's error response is more informative than another's timeout.
                 Err(
                     CallError::Unreachable { reason, .. } | CallError::NoAnswer { cause: reason },
                 ) => {
@@ -340,7 +341,7 @@ impl Link {
         Err(CallError::Unreachable { addresses, reason })
     }
 
-    /// Why no member will ever be found: what is wrong with the addresses given.
+    /// Returns an error message if the given addresses can never lead to a member.
     pub(crate) fn wrong_address(&self) -> Option<String> {
         self.members.lock().wrong_address()
     }
@@ -411,7 +412,7 @@ impl Link {
 
 const NO_CONNECTION: &str = "no connection in time";
 
-/// What the status that a member answered with amounts to.
+/// Converts a member's gRPC status into a `CallError`.
 fn told(status: &Status, message: String) -> CallError {
     let refused = |kind| CallError::Refused {
         kind,
@@ -429,11 +430,11 @@ fn told(status: &Status, message: String) -> CallError {
     }
 }
 
-/// Makes a call again and again, with this wait between, until it succeeds or `is_worth_it` says of its
-/// error that another attempt is of no use.
+/// Retries a call at the given interval until it succeeds or `is_worth_it` returns false for its
+/// error.
 ///
 /// # Errors
-/// The last error.
+/// Returns the last error.
 pub async fn repeat<T, F>(
     interval: Duration,
     call: impl Fn() -> F,

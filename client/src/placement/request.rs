@@ -1,4 +1,4 @@
-//! The requests to the placement driver: how each is sent.
+//! Request types of the placement driver, and their RPC methods.
 
 use futures::stream;
 use tinykv_proto::keyspacepb::keyspace_client::KeyspaceClient;
@@ -9,24 +9,24 @@ use tinykv_proto::{keyspacepb, pdpb, placement, security};
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
-/// Bytes of an answer at most: an overview of many regions is large.
+/// Maximum size of a response, in bytes. An overview of many regions is large.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// How often a request may arrive.
+/// The delivery guarantee that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// A second arrival changes nothing, or does no harm.
+    /// A duplicate has no effect, or is harmless.
     AtLeastOnce,
-    /// A second arrival would begin something a second time.
+    /// A duplicate would start the action a second time.
     AtMostOnce,
 }
 
 /// A request to the placement driver.
 pub trait PlacementRequest: Clone + Send + Sync + 'static {
-    /// The answer.
+    /// The response type.
     type Response: Send;
 
-    /// How often it may arrive.
+    /// The delivery guarantee that the request needs.
     const DELIVERY: Delivery;
 
     /// Sends the request.
@@ -38,11 +38,11 @@ pub trait PlacementRequest: Clone + Send + Sync + 'static {
     /// Sets the header.
     fn set_header(&mut self, header: pdpb::RequestHeader);
 
-    /// The error in an answer, if it is a refusal.
+    /// Returns the error in a response's header, if any.
     fn error(response: &Self::Response) -> Option<&pdpb::Error>;
 }
 
-/// Asks for the region before the one that holds a key.
+/// Requests the region before the one that contains a key.
 #[derive(Clone, Debug)]
 pub(crate) struct GetPrevRegionRequest(pub(crate) pdpb::GetRegionRequest);
 
@@ -67,7 +67,8 @@ impl PlacementRequest for GetPrevRegionRequest {
     }
 }
 
-/// Timestamps: a stream of one request. Whatever is drawn and not used is lost, which does no harm.
+/// Requests timestamps over a stream with a single request. Retrying is safe, because unused
+/// timestamps are harmless.
 impl PlacementRequest for pdpb::TsoRequest {
     type Response = pdpb::TsoResponse;
     const DELIVERY: Delivery = Delivery::AtLeastOnce;

@@ -1,4 +1,4 @@
-//! Visits of a range whose regions are cut anew before every request, against a map.
+//! Compares range visits with a map, while region boundaries change before every request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ fn data() -> impl Strategy<Value = Data> {
     btree_map(key(), vec(any::<u8>(), 1..3), 0..30)
 }
 
-/// How regions are cut when a request is made, and after how many keys the store cuts its answer.
+/// Generates each request's region boundaries, and the number of keys after which the store
+/// truncates its response.
 fn weather() -> impl Strategy<Value = Vec<(BTreeSet<Vec<u8>>, usize)>> {
     vec((btree_set(key(), 0..5), 1_usize..5), 1..8)
 }
@@ -56,7 +57,7 @@ fn visit<V: Visit>(
     }
 }
 
-/// What a store says to a scan that it cuts after so many keys.
+/// Returns a store's response to a scan, truncated after `cut` keys.
 fn scanned(data: &Data, asked: &kvrpcpb::RawScanRequest, cut: usize) -> kvrpcpb::RawScanResponse {
     let mut keys = match asked.reverse {
         false => within(data, &asked.start_key, &asked.end_key),

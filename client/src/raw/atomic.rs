@@ -1,5 +1,5 @@
-//! Updates that depend on what is stored, decided when they are applied: no reader and no other
-//! writer comes between.
+//! Atomic updates that depend on the stored value. The store evaluates them when it applies them,
+//! so no other read or write can intervene.
 
 use std::time::Duration;
 
@@ -12,40 +12,41 @@ use super::RawClient;
 use super::expiry::ttl_ms;
 use crate::error::Error;
 
-/// When a put takes effect.
+/// The condition under which a put takes effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Condition {
-    /// Whatever there is.
+    /// Unconditionally.
     #[default]
     Always,
     /// Only if the key does not exist.
     IfAbsent,
-    /// Only if it exists.
+    /// Only if the key exists.
     IfPresent,
 }
 
-/// How a value is put. The default: whatever there is, for ever.
+/// Options of a put. By default it is unconditional and has no expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutOptions {
-    /// When it takes effect.
+    /// The condition under which the put takes effect.
     pub condition: Condition,
-    /// How long the value lives, rounded up to whole milliseconds, at least one; `None`: for ever.
+    /// The time to live, rounded up to whole milliseconds; must not be zero. `None` means no
+    /// expiry.
     pub ttl: Option<Duration>,
-    /// An existing key keeps the expiry it has; `ttl` is then `None`.
+    /// Whether an existing key keeps its expiry. If set, `ttl` must be `None`.
     pub keep_expiry: bool,
 }
 
-/// What became of a compare-and-swap.
+/// The result of a compare-and-swap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Swap {
-    /// Whether the value was what was expected, and is replaced.
+    /// Whether the value matched the expected one and was replaced.
     pub swapped: bool,
-    /// The value before.
+    /// The previous value.
     pub previous: Option<Bytes>,
 }
 
 impl RawClient {
-    /// Replaces the value of a key if it is what is expected; `None` expects that there is none.
+    /// Replaces the value of a key if it equals `expected`. `None` expects the key to be absent.
     pub async fn compare_and_swap(
         &self,
         key: impl Into<Bytes>,
@@ -69,7 +70,7 @@ impl RawClient {
         })
     }
 
-    /// Stores a value under a condition; returns whether that held and the value was stored.
+    /// Stores a value if the condition in `options` holds. Returns whether it was stored.
     pub async fn put_if(
         &self,
         key: impl Into<Bytes>,
@@ -115,9 +116,9 @@ impl RawClient {
         self.put_if(key, value, options).await
     }
 
-    /// Adds to a number that is stored as decimal text, and returns the sum. A missing key counts
-    /// as 0; the expiry of an existing one stays. A value that is no number, or a sum that is too
-    /// large, is a [`crate::Conflict`].
+    /// Adds `delta` to an integer stored as decimal text, and returns the sum. A missing key counts
+    /// as 0, and an existing key keeps its expiry. Fails with a [`crate::Conflict`] if the value is
+    /// not an integer or the sum overflows.
     pub async fn increment(&self, key: impl Into<Bytes>, delta: i64) -> Result<i64, Error> {
         let key = key.into();
         check_key(&key)?;
@@ -130,9 +131,9 @@ impl RawClient {
         Ok(response.value)
     }
 
-    /// Adds bytes to the end of a value, and returns how many it has then. A missing key counts as
-    /// empty; the expiry of an existing one stays. A value that would be too long is a
-    /// [`crate::Conflict`].
+    /// Appends bytes to a value, and returns its new length. A missing key counts as empty, and an
+    /// existing key keeps its expiry. Fails with a [`crate::Conflict`] if the value would become
+    /// too long.
     pub async fn append(
         &self,
         key: impl Into<Bytes>,

@@ -1,7 +1,7 @@
-//! Batches: many keys in one call, cut by region, several regions at a time.
+//! Batch calls: the keys are split by region, and several regions are called concurrently.
 //!
-//! A batch of writes is atomic within each part that one request carries, not as a whole; what
-//! became of each part is reported.
+//! A batch write is atomic within each request, but not as a whole. Its error reports the outcome
+//! of each part.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::retry::Target;
 use crate::shell::{PARTS_AT_ONCE, Rpc};
 
 impl RawClient {
-    /// The keys that have values, with these, in key order.
+    /// Returns the keys that exist and their values, in key order.
     pub async fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let keys = sort_and_deduplicate(keys);
@@ -35,13 +35,13 @@ impl RawClient {
         Ok(pairs.map(|pair| (pair.key, pair.value)).collect())
     }
 
-    /// Stores values. Of several for one key the last stays.
+    /// Stores values. If a key occurs more than once, its last value wins.
     pub async fn batch_put(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
         self.put_all(pairs, 0).await
     }
 
-    /// Stores values that expire after a time, which is rounded up to whole seconds. Of several
-    /// for one key the last stays.
+    /// Stores values that expire after `ttl`, rounded up to whole seconds. If a key occurs more
+    /// than once, its last value wins.
     pub async fn batch_put_with_ttl(
         &self,
         pairs: Vec<(Bytes, Bytes)>,
@@ -56,8 +56,8 @@ impl RawClient {
         }
     }
 
-    /// Stores values, each with a time to live of its own, rounded up to whole milliseconds; `None`:
-    /// for ever. Of several for one key the last stays.
+    /// Stores values with individual times to live, rounded up to whole milliseconds; `None` means
+    /// no expiry. If a key occurs more than once, its last value wins.
     pub async fn batch_put_with_ttls(
         &self,
         values: Vec<(Bytes, Bytes, Option<Duration>)>,
@@ -87,7 +87,7 @@ impl RawClient {
         self.write_parts(items, request, |_| 0).await.map(|_| ())
     }
 
-    /// Stores values that live so many seconds; 0: for ever.
+    /// Stores values with a time to live of `ttl` seconds; 0 means no expiry.
     async fn put_all(&self, pairs: Vec<(Bytes, Bytes)>, ttl: u64) -> Result<(), BatchError> {
         let checked = pairs.iter().try_for_each(|(key, value)| {
             check_key(key)?;
@@ -112,7 +112,7 @@ impl RawClient {
         self.write_parts(pairs, request, |_| 0).await.map(|_| ())
     }
 
-    /// Removes keys; missing ones are fine.
+    /// Removes keys. Missing keys are ignored.
     pub async fn batch_delete(&self, keys: Vec<Bytes>) -> Result<(), BatchError> {
         if let Err(error) = keys.iter().try_for_each(|key| check_key(key)) {
             return Err(BatchError::before(keys, error.into()));
@@ -124,7 +124,7 @@ impl RawClient {
         self.write_parts(keys, request, |_| 0).await.map(|_| ())
     }
 
-    /// Removes keys and tells how many of them existed; one named twice counts once.
+    /// Removes keys and returns how many existed. Duplicates count once.
     pub async fn remove(&self, keys: Vec<Bytes>) -> Result<u64, BatchError> {
         if let Err(error) = keys.iter().try_for_each(|key| check_key(key)) {
             return Err(BatchError::before(keys, error.into()));
@@ -137,7 +137,8 @@ impl RawClient {
             .await
     }
 
-    /// Writes a batch, part by part, and reports on every key; adds up what the parts tell.
+    /// Writes a batch in parts, and returns the sum of `tally` over the responses. An error reports
+    /// the outcome of every key.
     async fn write_parts<T, R>(
         &self,
         items: Vec<T>,
@@ -179,8 +180,8 @@ impl RawClient {
         }
     }
 
-    /// Writes what was one region's when the batch was cut, and is several regions' if that was
-    /// split since.
+    /// Writes one region's group of items. This takes several requests if the region has split
+    /// since the items were grouped.
     async fn write_group<T, R>(
         &self,
         group: &[T],

@@ -1,7 +1,7 @@
-//! Keys that expire: values with a time to live, and that time set, removed and asked for.
+//! Expiring keys: calls that set, remove and read a key's time to live.
 //!
-//! Time is counted by the stores, from when the write is applied, in milliseconds. A key that has
-//! expired does not exist for any call.
+//! The stores measure the time in milliseconds, from when the write is applied. Every call treats
+//! an expired key as missing.
 
 use std::time::Duration;
 
@@ -13,26 +13,26 @@ use tinykv_proto::store::{RawExpireRequest, RawGetExpiryRequest};
 use super::{PutOptions, RawClient};
 use crate::error::Error;
 
-/// Longest time to live that a store takes, in milliseconds.
+/// Maximum time to live that a store accepts, in milliseconds.
 const TTL_MS_MAX: u64 = 1 << 62;
 
-/// How long a key will live.
+/// A key's remaining time to live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// The key does not exist.
     NotFound,
-    /// It exists and does not expire.
+    /// The key exists and does not expire.
     Never,
-    /// It expires after this time, at least a millisecond.
+    /// The key expires after this time, which is at least a millisecond.
     In(Duration),
 }
 
-/// What became of the change of an expiry.
+/// The result of changing a key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
     /// The key does not exist.
     NotFound,
-    /// It is as asked.
+    /// The expiry was set as requested.
     Changed {
         /// Whether the key had an expiry before.
         had_expiry: bool,
@@ -40,7 +40,8 @@ pub enum Expired {
 }
 
 impl RawClient {
-    /// Stores a value that expires after a time, rounded up to whole milliseconds; at least one.
+    /// Stores a value that expires after `ttl`, which is rounded up to whole milliseconds and must
+    /// not be zero.
     pub async fn put_with_ttl(
         &self,
         key: impl Into<Bytes>,
@@ -50,7 +51,7 @@ impl RawClient {
         let (key, value) = (key.into(), value.into());
         let ms = ttl_ms(ttl)?;
         if !ms.is_multiple_of(1_000) {
-            // TiKV's call counts in seconds.
+            // TiKV's `RawPut` supports only whole seconds.
             let options = PutOptions {
                 ttl: Some(ttl),
                 ..PutOptions::default()
@@ -69,8 +70,8 @@ impl RawClient {
         Ok(())
     }
 
-    /// Sets how long a key lives from now, rounded up to whole milliseconds, at least one; `None`:
-    /// for ever. Its value stays.
+    /// Sets a key's time to live without changing its value. `ttl` is rounded up to whole
+    /// milliseconds and must not be zero; `None` removes the expiry.
     pub async fn expire(
         &self,
         key: impl Into<Bytes>,
@@ -93,7 +94,7 @@ impl RawClient {
         })
     }
 
-    /// How long a key will live.
+    /// Returns a key's remaining time to live.
     pub async fn expiry(&self, key: impl Into<Bytes>) -> Result<Expiry, Error> {
         let key = key.into();
         check_key(&key)?;
@@ -110,7 +111,7 @@ impl RawClient {
     }
 }
 
-/// Whole milliseconds of a time to live, rounded up.
+/// Validates a time to live and rounds it up to whole milliseconds.
 pub(super) fn ttl_ms(ttl: Duration) -> Result<u64, Error> {
     if ttl.is_zero() {
         return Err(Error::bad_request("a time to live is at least 1 ms"));

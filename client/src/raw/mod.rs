@@ -29,16 +29,16 @@ pub use scan::{Expiring, ExpiryScan, ScanStream};
 pub use transact::{EncodedTransaction, TransactError};
 pub use write::WriteBatch;
 
-/// What can be set for a client. The defaults are good for most.
+/// Options of a client. The defaults suit most programs.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long a call may take with all its look-ups, attempts and waits. Calls over many regions
-    /// (scans, counts, range removals) may take so long for each region.
+    /// The time limit of a call, including all lookups, attempts and waits. For calls over many
+    /// regions (scans, counts, range removals), it applies to each region.
     pub deadline: Duration,
 }
 
 impl Default for Options {
-    /// Ten seconds: several elections.
+    /// Sets a deadline of ten seconds, long enough for several elections.
     fn default() -> Options {
         Options {
             deadline: Duration::from_secs(10),
@@ -48,40 +48,40 @@ impl Default for Options {
 
 /// A client for raw keys.
 ///
-/// A program needs one. Cloning it is cheap, and clones share connections and routes: give one to
-/// every task. Connections belong to the runtime in which a call first needed them.
+/// One client per program is enough. Cloning is cheap and clones share connections and routes, so
+/// give each task a clone. A connection belongs to the runtime of the call that first needed it.
 ///
-/// # Giving up a call
+/// # Cancellation
 ///
-/// Every call may be given up by dropping its future, by a `select!` or a `timeout` around it for
-/// example. One that was never polled has sent nothing. A write that was polled may have been
-/// applied, or may be yet, at most once: it is undetermined, as with [`Error::Undetermined`], and a batch
-/// may be written in part. To learn the fate of a write, let it end in a task of its own; it ends at
-/// its deadline at the latest ([`Options::deadline`]).
+/// Any call can be cancelled by dropping its future, for example with `select!` or `timeout`. A
+/// call that was never polled has sent nothing. A write that was polled is undetermined, as with
+/// [`Error::Undetermined`]: it may have been applied or may still be, at most once. A batch may be
+/// partially written. To learn the outcome of a write, run it to completion in its own task; it
+/// ends by its deadline ([`Options::deadline`]).
 #[derive(Clone, Debug)]
 pub struct RawClient {
     driver: Arc<Driver>,
     options: Options,
 }
 
-/// Where a key lives.
+/// The region and the replicas that hold a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// Its region.
+    /// The key's region.
     pub route: Arc<Route>,
-    /// The region's replicas, each with the address of its store as far as placement knows it.
+    /// The region's replicas, each with its store's address if placement knows it.
     pub peers: Vec<(Peer, Option<String>)>,
 }
 
 impl RawClient {
-    /// A client of the cluster whose placement driver has these members, `host:port` each
-    /// ([`PlacementAddresses`](crate::PlacementAddresses) checks them before); some of them are
-    /// enough. Fails if none answers before the deadline.
+    /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
+    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance. Fails if no
+    /// member responds before the deadline.
     pub async fn connect(placements: &[String], options: Options) -> Result<RawClient, Error> {
         RawClient::connect_with(placements, options, Credentials::default()).await
     }
 
-    /// The same with TLS and an identity.
+    /// Like `connect`, but with TLS and an identity.
     pub async fn connect_with(
         placements: &[String],
         options: Options,
@@ -95,12 +95,12 @@ impl RawClient {
         Ok(client)
     }
 
-    /// The same as [`RawClient::connect`], without asking anybody yet: the first call does.
+    /// Like [`RawClient::connect`], but connects lazily, on the first call.
     pub fn new(placements: &[String], options: Options) -> RawClient {
         RawClient::new_with(placements, options, Credentials::default())
     }
 
-    /// The same with TLS and an identity.
+    /// Like `new`, but with TLS and an identity.
     pub fn new_with(
         placements: &[String],
         options: Options,
@@ -112,7 +112,8 @@ impl RawClient {
         }
     }
 
-    /// The same as [`RawClient::new`], for a process that knows regions by itself.
+    /// Like [`RawClient::new`], but falls back on locally known routes when placement does not
+    /// respond.
     pub fn beside(
         known: Arc<dyn RouteFallback>,
         placements: &[String],
@@ -121,7 +122,7 @@ impl RawClient {
         RawClient::beside_with(known, placements, options, Credentials::default())
     }
 
-    /// The same with TLS and an identity.
+    /// Like `beside`, but with TLS and an identity.
     pub fn beside_with(
         known: Arc<dyn RouteFallback>,
         placements: &[String],
@@ -139,7 +140,7 @@ impl RawClient {
         }
     }
 
-    /// The same client with other options, sharing everything.
+    /// Returns a clone of the client with different options.
     pub fn with_options(&self, options: Options) -> RawClient {
         RawClient {
             driver: self.driver.clone(),
@@ -147,7 +148,7 @@ impl RawClient {
         }
     }
 
-    /// The value of a key, if it has one.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let key = key.into();
         check_key(&key)?;
@@ -173,7 +174,7 @@ impl RawClient {
         Ok(())
     }
 
-    /// Removes a key; a missing one is fine.
+    /// Removes a key. Succeeds even if the key does not exist.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), Error> {
         let key = key.into();
         check_key(&key)?;
@@ -185,7 +186,7 @@ impl RawClient {
         Ok(())
     }
 
-    /// Where a key lives: as it is cached, or else as placement says.
+    /// Returns the location of a key. The route comes from the cache, or else from placement.
     pub async fn locate(&self, key: impl Into<Bytes>) -> Result<Location, Error> {
         let deadline = self.deadline();
         let route = self.driver.locate(Point::At(key.into()), deadline).await?;
@@ -197,14 +198,14 @@ impl RawClient {
         Ok(Location { route, peers })
     }
 
-    /// Where the leader of the placement driver is, `host:port`, as its members say now. Each of
-    /// them is asked once; an election is waited out as long as they hold their answers.
+    /// Returns the `host:port` of the current placement leader. Queries each member once; during an
+    /// election, waits for as long as the members delay their responses.
     pub async fn placement_leader(&self) -> Result<String, Error> {
         let leader = self.driver.placement_leader(self.deadline()).await?;
         Ok(leader.to_string())
     }
 
-    /// One call for the region of a key.
+    /// Makes one call to the region of a key.
     async fn call<R: Rpc>(
         &self,
         key: &Bytes,
@@ -234,7 +235,7 @@ impl RawClient {
         Ok(())
     }
 
-    /// When a call that begins now has to be over.
+    /// Returns the deadline of a call that starts now.
     fn deadline(&self) -> Duration {
         self.driver.clock.now() + self.options.deadline
     }

@@ -1,4 +1,4 @@
-//! Calls over a whole range: removing it and counting it, region by region.
+//! Range deletion, counting and checksums, executed region by region.
 
 use bytes::Bytes;
 
@@ -7,9 +7,10 @@ use crate::error::{Error, RangeError};
 use crate::range::{Checksum, Count, Removal, Sum, check_bound};
 
 impl RawClient {
-    /// Removes every key from `lower` to below `upper`; an empty `upper` means all from there.
+    /// Removes every key in `lower..upper`. An empty `upper` means unbounded.
     ///
-    /// Each region's share is removed at once, the whole is not; the error says how far it got.
+    /// The removal is atomic within each region, but not across regions. An error reports how far
+    /// it got.
     pub async fn delete_range(
         &self,
         lower: impl Into<Bytes>,
@@ -28,8 +29,8 @@ impl RawClient {
         })
     }
 
-    /// How many keys there are from `lower` to below `upper`; an empty `upper` means all from
-    /// there. Exact for each region at the moment it was counted.
+    /// Counts the keys in `lower..upper`. An empty `upper` means unbounded. The count is exact for
+    /// each region at the time that region was read.
     pub async fn count(
         &self,
         lower: impl Into<Bytes>,
@@ -43,8 +44,8 @@ impl RawClient {
         Ok(count.count)
     }
 
-    /// A checksum from `lower` to below `upper`; an empty `upper` means all from there. Of each
-    /// region at the moment it was read.
+    /// Computes a checksum of the pairs in `lower..upper`. An empty `upper` means unbounded. Each
+    /// region contributes its state at the time it was read.
     pub async fn checksum(
         &self,
         lower: impl Into<Bytes>,

@@ -11,28 +11,28 @@ use super::{Expiry, RawClient};
 use crate::error::Error;
 use crate::range::{Pages, Scan, Visit, check_bound};
 
-/// Ranges read at once.
+/// Maximum number of ranges scanned concurrently.
 const SCANS_AT_ONCE: usize = 8;
 
-/// Keys whose expiry is asked for at once, where that is needed.
+/// Maximum number of concurrent expiry requests, for stores that do not report expiries in scans.
 const EXPIRIES_AT_ONCE: usize = 64;
 
-/// Pairs of a range in the order of the scan.
+/// A stream of the pairs in a range, in scan order.
 ///
-/// Each page is a snapshot of its region; over many pages every key that stays there is seen
-/// exactly once, whatever is split or merged meanwhile.
+/// Each page is a snapshot of its region. Every key that exists throughout the scan is returned
+/// exactly once, even if regions split or merge.
 #[derive(Debug)]
 pub struct ScanStream {
     client: RawClient,
     pages: Pages,
-    /// What is left of the page that was read last.
+    /// The remaining pairs of the last page.
     page: VecDeque<KvPair>,
-    /// A bound that no key can have; told by the first `next`.
+    /// The error for an invalid bound, returned by the first `next`.
     refused: Option<Error>,
 }
 
 impl RawClient {
-    /// Begins a scan. Nothing is read before [`ScanStream::next`].
+    /// Starts a scan. Nothing is read before [`ScanStream::next`].
     pub fn scan(&self, scan: Scan) -> ScanStream {
         let checked = check_bound(&scan.lower).and_then(|()| check_bound(&scan.upper));
         ScanStream {
@@ -45,12 +45,12 @@ impl RawClient {
 }
 
 impl RawClient {
-    /// Several ranges at once, each as a scan of its own: the pairs of each, in the order asked.
+    /// Scans several ranges concurrently, and returns the pairs of each in request order.
     ///
-    /// Ranges may overlap and lie in different regions. That is why this is not TiKV's call for
-    /// several ranges of one region, whose answer does not say which range a pair is from.
+    /// Ranges may overlap and may span different regions. This method therefore avoids TiKV's
+    /// `RawBatchScan`, which covers only one region and does not report the range of each pair.
     pub async fn batch_scan(&self, scans: Vec<Scan>) -> Result<Vec<Vec<(Bytes, Bytes)>>, Error> {
-        // A list and no lazy stream: a closure that borrows would keep this from being `Send`.
+        // Collect eagerly: a lazy stream with a borrowing closure would not be `Send`.
         let scans: Vec<_> = scans
             .into_iter()
             .map(|scan| self.scan(scan).collect())
@@ -62,20 +62,20 @@ impl RawClient {
     }
 }
 
-/// The pages of a range, with the time that each key has left.
+/// A paged scan that also returns each key's remaining time to live.
 #[derive(Debug)]
 pub struct ExpiryScan {
     client: RawClient,
     pages: Pages,
-    /// A bound that no key can have; told by the first page.
+    /// The error for an invalid bound, returned instead of the first page.
     refused: Option<Error>,
 }
 
-/// A key, its value, and how long it will live; `None`: for ever.
+/// A key, its value, and its remaining time to live; `None` means no expiry.
 pub type Expiring = (Bytes, Bytes, Option<Duration>);
 
 impl RawClient {
-    /// Begins a scan that tells when keys expire. Nothing is read before [`ExpiryScan::next_page`].
+    /// Starts a scan that also returns expiries. Nothing is read before [`ExpiryScan::next_page`].
     pub fn scan_with_expiry(&self, scan: Scan) -> ExpiryScan {
         let checked = check_bound(&scan.lower).and_then(|()| check_bound(&scan.upper));
         ExpiryScan {
@@ -87,8 +87,8 @@ impl RawClient {
 }
 
 impl ExpiryScan {
-    /// The next records, at most 1,024; `None` at the end. The time that is left counts from this
-    /// answer. After an error the scan can go on where it was.
+    /// Returns the next page of at most 1,024 records, or `None` at the end. Times to live are
+    /// relative to this response. After an error, the scan can resume from the same position.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Expiring>>, Error> {
         loop {
             if self.pages.point().is_none() {
@@ -112,7 +112,8 @@ impl ExpiryScan {
         }
     }
 
-    /// Stores of version 0.1 tell the expiry of one key at a time. What is gone by then is left out.
+    /// Requests each key's expiry separately, as stores of version 0.1 require. Omits keys that
+    /// have disappeared in the meantime.
     async fn ask_each(&self, page: Vec<KvPair>) -> Result<Vec<Expiring>, Error> {
         let asked: Vec<_> = page
             .iter()
@@ -132,7 +133,8 @@ impl ExpiryScan {
 }
 
 impl ScanStream {
-    /// The next pair; `None` at the end. After an error the scan can go on where it was.
+    /// Returns the next pair, or `None` at the end. After an error, the scan can resume from the
+    /// same position.
     pub async fn next(&mut self) -> Result<Option<(Bytes, Bytes)>, Error> {
         loop {
             if let Some(pair) = self.next_of_page() {
@@ -149,13 +151,13 @@ impl ScanStream {
         }
     }
 
-    /// The next pair, if it was read already.
+    /// Returns the next pair if it is already buffered.
     pub(crate) fn next_of_page(&mut self) -> Option<(Bytes, Bytes)> {
         let pair = self.page.pop_front()?;
         Some((pair.key, pair.value))
     }
 
-    /// All that is left, as one list.
+    /// Collects all remaining pairs.
     pub async fn collect(mut self) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut pairs = Vec::new();
         while let Some(pair) = self.next().await? {

@@ -1,4 +1,4 @@
-//! Transactions on raw keys, for stores: they know how steps are encoded.
+//! Transactions on raw keys. Intended for stores, which know the encoding of the steps.
 
 use std::collections::BTreeSet;
 
@@ -12,32 +12,32 @@ use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::routing::Point;
 
-/// Why a transaction was not carried out, or perhaps not.
+/// The error of a transaction that was not executed, or whose outcome is unknown.
 #[derive(Clone, Debug, ThisError)]
 pub enum TransactError {
     /// The call failed.
     #[error("{0}")]
     Call(#[from] Error),
-    /// Two of its keys lie in different regions; nothing was done.
+    /// Two of the keys are in different regions; nothing was executed.
     #[error("two of the keys lie in different regions: `{}` and `{}`", .0[0].escape_ascii(), .0[1].escape_ascii())]
     Apart([Bytes; 2]),
 }
 
-/// A transaction as stores hand it on.
+/// A transaction in the form in which stores forward it.
 #[derive(Clone, Debug)]
 pub struct EncodedTransaction {
-    /// The keys that it reads and writes; at least one.
+    /// The keys that the transaction reads and writes; at least one.
     pub keys: BTreeSet<Bytes>,
-    /// Whether they stand under the prefixes of their keyspaces.
+    /// Whether the keys include their keyspace prefixes.
     pub has_keyspaces: bool,
-    /// Whether it changes anything.
+    /// Whether the transaction writes or only reads.
     pub access: Access,
-    /// Its steps.
+    /// The encoded steps.
     pub command: Bytes,
 }
 
 impl EncodedTransaction {
-    /// Where a key lies among the bounds of regions.
+    /// Returns the routing key of a key.
     fn place(&self, key: &Bytes) -> Bytes {
         match self.has_keyspaces {
             true => Bytes::from(RoutingKey::of_encoded(key).into_bytes()),
@@ -47,8 +47,8 @@ impl EncodedTransaction {
 }
 
 impl RawClient {
-    /// Like [`RawClient::transact`], but keys without keyspace may lie in any regions if the cluster version is 4 or
-    /// higher.
+    /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
+    /// version is 4 or higher.
     pub async fn transact_anywhere(
         &self,
         transaction: EncodedTransaction,
@@ -61,7 +61,7 @@ impl RawClient {
         };
         let (point, deadline) = (Point::At(first.clone()), self.deadline());
         let route = self.driver.locate(point.clone(), deadline).await?;
-        // Stores of older releases know this call alone.
+        // Try the single-region call first: older stores support no other.
         if route.bounds().contains(last) {
             match self.transact(transaction.clone()).await {
                 Err(TransactError::Apart(_)) => {}
@@ -84,7 +84,7 @@ impl RawClient {
         }
     }
 
-    /// Hands a transaction to the leader of the region in which all of its keys lie, and returns the
+    /// Sends a transaction to the leader of the region that contains all its keys, and returns the
     /// encoded outcome.
     pub async fn transact(&self, transaction: EncodedTransaction) -> Result<Bytes, TransactError> {
         let Some(first) = transaction.keys.first() else {
@@ -114,7 +114,7 @@ impl RawClient {
             let called = self.driver.call_as(access, point, deadline, request).await;
             match apart {
                 None => return Ok(called?.0.outcome),
-                // The route may be outdated: regions are merged, too.
+                // The cached route may be stale: the regions may have merged.
                 Some((region, _)) if !is_fresh => {
                     self.driver.forget(region);
                     is_fresh = true;

@@ -1,4 +1,4 @@
-//! Writes of several keys that take effect together, wherever the keys lie.
+//! Atomic writes of several keys, in any regions.
 
 use std::time::Duration;
 
@@ -10,10 +10,11 @@ use super::RawClient;
 use super::expiry::ttl_ms;
 use crate::error::Error;
 
-/// Bytes of keys and values in one batch; stores take no longer request.
+/// Maximum total size of a batch's keys and values, in bytes. Stores reject larger requests.
 const BYTES_MAX: usize = 9 << 20;
 
-/// Puts and deletes for [`RawClient::write`]: up to 1,024, with 9 MiB together. Of two for one key the later wins.
+/// Puts and deletes for [`RawClient::write`]: up to 1,024 writes and 9 MiB in total. If a key is
+/// written twice, the later write wins.
 #[derive(Clone, Debug, Default)]
 #[must_use = "nothing is written before the batch is given to `write`"]
 pub struct WriteBatch {
@@ -22,7 +23,7 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> WriteBatch {
         WriteBatch::default()
     }
@@ -45,7 +46,7 @@ impl WriteBatch {
         self
     }
 
-    /// Removes a key; a missing one is fine.
+    /// Removes a key. A missing key is not an error.
     pub fn delete(mut self, key: impl Into<Bytes>) -> WriteBatch {
         self.writes.push((key.into(), None, None));
         self
@@ -53,10 +54,11 @@ impl WriteBatch {
 }
 
 impl RawClient {
-    /// Applies all writes of a batch at one instant, or none of them; that holds for an undetermined outcome, too.
+    /// Applies all writes of a batch atomically. Even if the outcome is undetermined, either all
+    /// writes take effect or none.
     ///
-    /// Keys of one region take one log entry. Keys of several regions are locked for some milliseconds, so
-    /// [`RawClient::batch_put`] is faster where the writes need not be atomic.
+    /// A batch within one region takes one log entry. A batch across regions locks its keys for a
+    /// few milliseconds, so [`RawClient::batch_put`] is faster if the writes need not be atomic.
     pub async fn write(&self, batch: WriteBatch) -> Result<(), Error> {
         let (mut request, mut bytes) = (RawWriteRequest::default(), 0);
         for (key, value, ttl) in batch.writes {
@@ -69,7 +71,7 @@ impl RawClient {
         }
         if bytes > BYTES_MAX {
             return Err(Error::bad_request(
-                "a batch that is written as one has at most 9 MiB",
+                "an atomic write batch must not be larger than 9 MiB",
             ));
         }
         if let Some(lowest) = request.mutations.iter().map(|it| &it.key).min() {

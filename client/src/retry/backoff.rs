@@ -1,17 +1,17 @@
-//! How long to wait before the next attempt.
+//! Delays between attempts.
 
 use std::time::Duration;
 
 /// The first wait, before jitter.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(8);
 
-/// The longest wait, before jitter. Waits stop growing here and go on until the call's deadline,
-/// so they outlast any election that the deadline outlasts, and a new leader is found within this
-/// time of taking office.
+/// The longest wait, before jitter. Retries continue at this interval until the call's deadline. A
+/// call therefore survives any election that ends before its deadline, and finds the new leader
+/// within this time.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(160);
 
-/// Waits that double from [`BACKOFF_FIRST`] to [`BACKOFF_MAX`], each shortened by up to half at
-/// random, so that callers refused together do not come back together.
+/// Exponential backoff from [`BACKOFF_FIRST`] to [`BACKOFF_MAX`]. Each wait is randomly shortened
+/// by up to half, so that callers rejected together do not retry together.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     random: Random,
@@ -20,7 +20,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits from the first on, with this jitter.
+    /// Creates a backoff that starts at the first wait and takes its jitter from `random`.
     pub fn new(random: Random) -> Backoff {
         Backoff {
             random,
@@ -28,7 +28,7 @@ impl Backoff {
         }
     }
 
-    /// The next wait.
+    /// Returns the next wait.
     pub fn next_wait(&mut self) -> Duration {
         let whole = self.next;
         self.next = (whole * 2).min(BACKOFF_MAX);
@@ -38,20 +38,20 @@ impl Backoff {
     }
 }
 
-/// A small generator for jitter, SplitMix64: one addition and three mixing steps a number; any seed will
-/// do. Nothing secret depends on it.
+/// A SplitMix64 generator for jitter: one addition and three mixing steps per number. Any seed is
+/// valid. Not used for secrets.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: u64,
 }
 
 impl Random {
-    /// A generator whose numbers depend on the seed alone.
+    /// Creates a generator whose output depends only on the seed.
     pub fn new(seed: u64) -> Random {
         Random { state: seed }
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.state;

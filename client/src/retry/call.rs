@@ -11,119 +11,120 @@ use crate::attempts::{AttemptLog, Tried};
 use crate::error::{Doubt, Error, Reason};
 use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreId};
 
-/// How long one look-up may take at most. Placement holds look-ups open for just under two seconds
-/// while it elects a leader; a member that is silent for longer is not going to answer.
+/// Maximum duration of one lookup. Placement delays lookups for just under two seconds during an
+/// election; a member that takes longer is not going to respond.
 pub const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_millis(2_500);
 
-/// How long the first attempt of a read may take; it doubles with each attempt that took longer.
-/// A write is never repeated after silence, so it may take all the time there is.
+/// Timeout of a read's first attempt; it doubles after each attempt that times out. A write is
+/// never retried after a timeout, so its attempt may use all the remaining time.
 pub const READ_TIMEOUT_FIRST: Duration = Duration::from_millis(700);
 
-/// Attempts without a wait between them, at most.
+/// Maximum number of consecutive retries without a wait.
 const AT_ONCE_MAX: u32 = 3;
 
-/// Whether a request changes anything.
+/// Whether a request is safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It may be repeated: it reads, or its second arrival changes nothing, as with all requests of
-    /// transactions over regions.
+    /// The request may be retried: it only reads or is idempotent, like all requests of
+    /// cross-region transactions.
     Read,
-    /// It may be repeated only after proof that it was not applied.
+    /// The request may be retried only if it provably was not applied.
     Write,
 }
 
-/// What to do next for a call. Times are on the clock of the `now` that was passed.
+/// The next action of a call. Times use the same clock as the `now` argument.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Ask placement for the region, within this time; then [`Call::on_located`].
+    /// Look up the region at placement, then call [`Call::on_located`].
     Locate {
-        /// Which region.
+        /// The point whose region is needed.
         point: Point,
-        /// How long that may take.
+        /// The lookup's timeout.
         timeout: Duration,
     },
-    /// Ask placement where a store is, within this time; then [`Call::on_store`].
+    /// Look up a store's address at placement, then call [`Call::on_store`].
     FindStore {
-        /// Which store.
+        /// The store to look up.
         store: StoreId,
-        /// How long that may take.
+        /// The lookup's timeout.
         timeout: Duration,
     },
-    /// Send the request; then [`Call::on_success`] or [`Call::on_failure`].
+    /// Send the request, then call [`Call::on_success`] or [`Call::on_failure`].
     Send(Target),
-    /// Do nothing until then.
+    /// Wait before the next step.
     Wait {
-        /// When to ask again what to do.
+        /// The time at which to request the next step.
         until: Duration,
     },
     /// The call has failed.
     GiveUp(Error),
 }
 
-/// Where to send a request.
+/// The destination of a request.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The region as it is known; its epoch goes into the request.
+    /// The region's cached route. The request includes its epoch.
     pub route: Arc<Route>,
-    /// The peer to ask.
+    /// The peer that receives the request.
     pub peer: Peer,
-    /// Where its store is.
+    /// The address of the peer's store.
     pub address: Arc<str>,
-    /// How long the attempt may take; goes into the request, too.
+    /// The attempt's timeout, which the request also includes.
     pub timeout: Duration,
     /// Whether the call was sent before.
     pub is_retry: bool,
 }
 
-/// One request for one region. Limits: it ends at its deadline, and keeps a bounded log.
+/// The retry state machine of one request to one region. It ends at its deadline, and keeps a
+/// bounded log.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Whether it may be repeated after silence.
+    /// Whether the request may be retried after a timeout.
     access: Access,
-    /// Which region it is for.
+    /// The point that selects the region.
     point: Point,
-    /// When it has to be over.
+    /// The time by which the call must end.
     deadline: Duration,
-    /// How long it may take in all.
+    /// The call's total time limit.
     limit: Duration,
     /// Waits between attempts.
     backoff: Backoff,
-    /// What stands in the way of the next attempt.
+    /// Whether the call is ready, waiting or failed.
     state: State,
-    /// A route that did not work. Until the cache has another, placement is asked.
+    /// A route that failed. The call queries placement unless the cache has a different one.
     spent: Option<Stamp>,
-    /// The peer that the last attempt took for the leader.
+    /// The leader that the last attempt assumed.
     believed: Option<PeerId>,
-    /// Peers that could not help, to be passed over while there are others.
+    /// Peers that failed to serve the request. They are skipped while others remain.
     passed: BTreeMap<PeerId, Passed>,
-    /// The attempt that is under way.
+    /// The attempt in flight.
     sent: Option<Sent>,
-    /// When the look-up that is under way began.
+    /// The start time of the lookup in progress.
     lookup_began: Duration,
     /// Attempts since the last wait.
     at_once: u32,
-    /// Attempts in all.
+    /// Total number of attempts.
     attempts: u32,
-    /// Attempts that got no answer in time.
+    /// Number of attempts that timed out.
     silences: u32,
-    /// What stood in the way last.
+    /// The reason for the last failure.
     obstacle: Option<Reason>,
     /// The attempts so far.
     log: AttemptLog,
 }
 
-/// What stands in the way of the next attempt.
+/// A call's readiness for its next attempt.
 #[derive(Clone, Debug)]
 enum State {
-    /// Nothing.
+    /// The next attempt can start.
     Ready,
-    /// It is too early.
+    /// The call is backing off.
     Waiting { until: Duration },
-    /// The call is over.
+    /// The call has failed.
     Failed(Error),
 }
 
-/// Enough of a route to see whether the cache has learnt anything since.
+/// The fields of a route that show whether its cache entry has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     region: RegionId,
@@ -131,16 +132,16 @@ struct Stamp {
     leader: Option<PeerId>,
 }
 
-/// Why a peer is passed over.
+/// The reason a peer is skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Passed {
-    /// It answered that it is not the leader.
+    /// The peer responded that it is not the leader.
     NotLeader,
-    /// It did not answer.
+    /// The peer did not respond.
     Silent,
 }
 
-/// An attempt that is under way.
+/// An attempt in flight.
 #[derive(Clone, Debug)]
 struct Sent {
     at: Duration,
@@ -151,7 +152,7 @@ struct Sent {
 }
 
 impl Call {
-    /// A call that begins now and may take so long.
+    /// Creates a call that starts at `now` and has the time limit `limit`.
     pub fn new(access: Access, point: Point, now: Duration, limit: Duration, seed: u64) -> Call {
         let mut log = AttemptLog::new(now, limit);
         log.is_conclusive = true;
@@ -175,17 +176,17 @@ impl Call {
         }
     }
 
-    /// Has errors name the id under which stores know the call.
+    /// Sets the request ID that errors report. Stores log the call under this ID.
     pub(crate) fn set_request_id(&mut self, id: u64) {
         self.log.request_id = Some(id);
     }
 
-    /// When the call has to be over.
+    /// Returns the time by which the call must end.
     pub fn deadline(&self) -> Duration {
         self.deadline
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn next(&mut self, routes: &Routes, now: Duration) -> Step {
         match &self.state {
             State::Failed(error) => return Step::GiveUp(error.clone()),
@@ -217,14 +218,14 @@ impl Call {
         self.send(route, peer, address, left, now)
     }
 
-    /// Placement answered, or did not, where the region is.
+    /// Handles the result of a region lookup.
     pub fn on_located(
         &mut self,
         routes: &mut Routes,
         located: Result<Route, LookupFailure>,
         now: Duration,
     ) {
-        // If placement cannot help, the route that is cached is still the best there is.
+        // If the lookup fails, the cached route is still the best available.
         self.spent = None;
         let failure = match located {
             Ok(route) => {
@@ -233,7 +234,7 @@ impl Call {
                         .region(route.region)
                         .is_none_or(|known| known.leader != Some(leader))
                 {
-                    // News: whatever this peer did before, it leads now.
+                    // This peer is the new leader, so disregard its earlier failures.
                     self.passed.remove(&leader);
                 }
                 routes.insert(route);
@@ -248,7 +249,7 @@ impl Call {
         self.lookup_failed(Tried::Locate, failure, now);
     }
 
-    /// Placement answered, or did not, where a store is.
+    /// Handles the result of a store address lookup.
     pub fn on_store(
         &mut self,
         routes: &mut Routes,
@@ -259,7 +260,7 @@ impl Call {
         match found {
             Ok(address) => routes.set_address(store, &address),
             Err(failure) => {
-                // Perhaps another peer's store is known.
+                // Skip this store's peers: another peer's address may be known.
                 if let Some(route) = routes.find(&self.point) {
                     let there = route.peers.iter().filter(|peer| peer.store == store);
                     self.passed
@@ -270,7 +271,7 @@ impl Call {
         }
     }
 
-    /// The attempt that was under way brought a result, so its peer leads the region.
+    /// Handles the success of the attempt in flight, and caches its peer as the region's leader.
     pub fn on_success(&mut self, routes: &mut Routes) {
         if let Some(Sent { route, peer, .. }) = self.sent.take()
             && route.leader != Some(peer.id)
@@ -279,7 +280,7 @@ impl Call {
         }
     }
 
-    /// The attempt that was under way failed.
+    /// Handles the failure of the attempt in flight.
     pub fn on_failure(&mut self, routes: &mut Routes, failure: &Failure, now: Duration) {
         let Some(sent) = self.sent.take() else {
             return;
@@ -313,7 +314,7 @@ impl Call {
         }
     }
 
-    /// An attempt at a peer.
+    /// Starts an attempt at a peer.
     fn send(
         &mut self,
         route: &Arc<Route>,
@@ -345,14 +346,14 @@ impl Call {
         })
     }
 
-    /// The leader, or, if it could not help or none is known, the first voter that was not yet
-    /// asked. Once all were asked, they are asked again.
+    /// Returns the leader or, if it is unknown or has failed, the first voter not yet tried. Starts
+    /// over once all have been tried.
     fn choose_peer(&mut self, route: &Route) -> Peer {
         if let Some(leader) = route.leader
             && self.believed != Some(leader)
             && self.passed.get(&leader) == Some(&Passed::NotLeader)
         {
-            // News from another call: it leads by now.
+            // Another call has since found that this peer is the leader.
             self.passed.remove(&leader);
         }
         self.believed = route.leader;
@@ -367,7 +368,7 @@ impl Call {
         peer.expect("the cache takes no route without voters")
     }
 
-    /// A peer named the leader.
+    /// Switches to the leader that a peer reported.
     fn switch_leader(&mut self, routes: &mut Routes, sent: &Sent, leader: Peer, now: Duration) {
         self.passed.insert(sent.peer.id, Passed::NotLeader);
         routes.set_leader(sent.route.region, Some(leader.id));
@@ -381,7 +382,8 @@ impl Call {
         }
     }
 
-    /// A store sent the regions that replace the old one. Most likely it leads them.
+    /// Replaces the stale route with the regions that a store returned. That store most likely
+    /// leads them.
     fn take_routes(&mut self, routes: &mut Routes, sent: &Sent, current: Vec<Route>) {
         routes.forget_region(sent.route.region);
         for mut route in current {
@@ -394,7 +396,7 @@ impl Call {
         }
     }
 
-    /// What was relied on is not to be relied on any more.
+    /// Invalidates the routing information that caused a failure.
     fn forget(&mut self, routes: &mut Routes, sent: &Sent, forget: Forget, answered: bool) {
         match forget {
             Forget::Route => routes.forget_region(sent.route.region),
@@ -412,7 +414,7 @@ impl Call {
                 if forget == Forget::PeerAndAddress {
                     routes.forget_address(sent.peer.store);
                 }
-                // Another call may have learnt better meanwhile; then there is nothing to ask.
+                // Skip the lookup if another call has already updated the route.
                 if routes
                     .region(sent.route.region)
                     .map(|known| Stamp::of(known))
@@ -424,12 +426,12 @@ impl Call {
         }
     }
 
-    /// The cached route does not work: ask placement before using it again.
+    /// Marks the cached route as failed, so that placement is queried before it is used again.
     fn spend(&mut self, routes: &Routes) {
         self.spent = routes.find(&self.point).map(|route| Stamp::of(route));
     }
 
-    /// A look-up brought nothing.
+    /// Records a failed lookup and schedules a retry.
     fn lookup_failed(&mut self, tried: Tried, failure: LookupFailure, now: Duration) {
         self.log
             .add(self.lookup_began, now, tried, failure.to_string());
@@ -437,7 +439,7 @@ impl Call {
         self.again_after(Duration::ZERO, now);
     }
 
-    /// Another attempt without a wait, unless there were too many.
+    /// Retries immediately, or after a wait if there were too many immediate retries.
     fn again_at_once(&mut self, now: Duration) {
         self.at_once += 1;
         if self.at_once > AT_ONCE_MAX {
@@ -445,7 +447,7 @@ impl Call {
         }
     }
 
-    /// Another attempt after a wait, unless that is after the deadline.
+    /// Schedules a retry after a wait, or fails the call if the wait would reach the deadline.
     fn again_after(&mut self, at_least: Duration, now: Duration) {
         self.at_once = 0;
         let until = now.saturating_add(self.backoff.next_wait().max(at_least));
@@ -456,7 +458,7 @@ impl Call {
         };
     }
 
-    /// The error of a call that ran out of time, or will before it can be tried again.
+    /// Fails a call that has no time left for another attempt, and returns its error.
     fn give_up(&mut self) -> Error {
         let limit = self.limit;
         let reason = self.obstacle.clone().unwrap_or(Reason::NoTime { limit });
@@ -467,7 +469,7 @@ impl Call {
         }
     }
 
-    /// Nothing was applied, and nothing will be.
+    /// Fails the call definitely: nothing was or will be applied.
     fn fail(&mut self, reason: Reason) {
         let story = Box::new(self.log.clone());
         self.state = State::Failed(Error::DefinitelyNot { reason, story });
@@ -484,7 +486,7 @@ impl Stamp {
     }
 }
 
-/// What stood in the way, for the caller.
+/// Converts an attempt's failure into the reason reported to the caller.
 fn reason(failure: &Failure) -> Reason {
     match failure.clone() {
         Failure::NotLeader { .. } => Reason::NoLeader,
@@ -505,7 +507,7 @@ fn reason(failure: &Failure) -> Reason {
     }
 }
 
-/// Why a write is undetermined.
+/// Converts an attempt's failure into the reason a write is undetermined.
 fn doubt(failure: &Failure, timeout: Duration) -> Doubt {
     match failure.clone() {
         Failure::Lost { cause } => Doubt::ConnectionLost { cause },

@@ -1,4 +1,4 @@
-//! What an attempt, or a look-up, may end with.
+//! Failures of attempts and lookups.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::attempts::Millis;
 use crate::error::{Conflict, Reason};
 use crate::routing::{Peer, Route};
 
-/// Why an attempt at a store brought no result.
+/// The reason an attempt at a store failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The peer does not lead the region.
@@ -15,71 +15,72 @@ pub enum Failure {
         /// The leader, if the peer is sure.
         leader: Option<Peer>,
     },
-    /// The region has changed since the route was learnt.
+    /// The route's epoch is stale.
     EpochNotMatch {
-        /// What is there now, as far as the store knows; may be empty. No leaders.
+        /// The current regions known to the store, without leaders; may be empty.
         current: Vec<Route>,
     },
-    /// The request came to the wrong place.
+    /// The request reached the wrong store, peer or region.
     Misrouted {
-        /// In what way.
+        /// The kind of mismatch.
         how: Misrouted,
-        /// What the store said.
+        /// The store's message.
         message: String,
     },
-    /// The store takes no more work for now; it did nothing.
+    /// The store is temporarily rejecting requests; this one was not executed.
     Busy {
-        /// What it is short of.
+        /// The resource that is exhausted.
         reason: String,
-        /// How long it wants to be left alone.
+        /// The retry delay that the store requested.
         wait: Duration,
     },
-    /// A disk has no room; the store did nothing.
+    /// A disk is full; the request was not executed.
     DiskFull {
-        /// Which.
+        /// A description of the full disk.
         reason: String,
     },
     /// The request itself is not acceptable; every store would refuse it.
     Refused {
-        /// Why.
+        /// The store's explanation.
         message: String,
     },
-    /// What is stored forbids the update; decided when it was applied, and nothing was changed.
+    /// The stored value prevented the update when it was applied. Nothing was changed.
     Conflict(Conflict),
-    /// The region cannot serve this now. Whether a write was proposed is not known.
+    /// The region is temporarily unable to serve the request. A write may or may not have been
+    /// proposed.
     NotNow {
         /// The error's name.
         what: String,
     },
     /// The store itself does not know whether the write is, or will be, applied.
     Undetermined {
-        /// What it knows.
+        /// The store's message.
         message: String,
     },
-    /// There was no connection, and so nothing was sent.
+    /// Nothing was sent, because no connection could be established.
     NotSent {
-        /// Why not.
+        /// The connection error.
         cause: String,
     },
     /// The connection broke, or the server failed, after the request was sent.
     Lost {
-        /// How.
+        /// The underlying error.
         cause: String,
     },
-    /// No answer came in time.
+    /// No response arrived in time.
     TimedOut {
-        /// How long that was.
+        /// The time spent waiting.
         after: Duration,
     },
 }
 
-/// In what way a request came to the wrong place.
+/// The kind of routing mismatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misrouted {
     /// The store has no peer of the region.
     RegionNotFound,
-    /// The peer does not serve the region yet: it has not received it, or the region has not yet
-    /// reached its replica count.
+    /// The peer does not serve the region yet: it has not received the data, or the region has not
+    /// yet reached its replica count.
     RegionNotInitialized,
     /// The key is not in the region.
     KeyNotInRegion,
@@ -90,7 +91,7 @@ pub enum Misrouted {
 }
 
 impl Failure {
-    /// Whether a write that ended so was not applied and never will be (K1).
+    /// Returns whether this failure proves that a write was not applied and never will be (K1).
     pub fn proves_not_applied(&self) -> bool {
         match self {
             Failure::NotLeader { .. }
@@ -108,7 +109,7 @@ impl Failure {
         }
     }
 
-    /// Whether some store answered.
+    /// Returns whether a store responded.
     pub fn is_answer(&self) -> bool {
         !matches!(
             self,
@@ -159,22 +160,22 @@ impl fmt::Display for Misrouted {
     }
 }
 
-/// Why placement did not tell where something is.
+/// The reason a lookup at placement failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LookupFailure {
-    /// No member of the placement driver could be asked, or answered in time.
+    /// No placement member was reachable or responded in time.
     Unreachable {
-        /// What happened.
+        /// The underlying error.
         cause: String,
     },
     /// A member answered that it does not lead, or that there is no leader.
     NoLeader {
-        /// What it said.
+        /// The member's response.
         message: String,
     },
-    /// Placement answered, and does not know: not bootstrapped, no such region or store.
+    /// Placement has no such region or store, or the cluster is not bootstrapped.
     Unknown {
-        /// What it said.
+        /// Placement's response.
         message: String,
     },
 }

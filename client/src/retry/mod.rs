@@ -1,15 +1,14 @@
-//! The retry loop of all calls to regions. Calls to placement have one of their own
-//! ([`crate::placement::repeat`]); nothing else in this crate sends a request a second time.
+//! The retry loop of all calls to regions. Calls to placement have their own
+//! ([`crate::placement::repeat`]); nothing else in this crate resends a request.
 //!
-//! A [`Call`] is one request for one region, from its first look-up to its last attempt. It does
-//! no I/O: [`Call::next`] says what to do ([`Step`]), and its driver does that and reports how it
-//! ended. What an attempt may end with is a [`Failure`]; what follows from each is one table
-//! (`table.rs`).
+//! A [`Call`] is one request to one region, from its first lookup to its last attempt. It does no
+//! I/O: [`Call::next`] returns a [`Step`], which the driver executes and reports back on. A failed
+//! attempt yields a [`Failure`], and one table (`table.rs`) maps each failure to a reaction.
 //!
-//! Two rules of the contract live here. A read is repeated freely. A write is repeated only after
-//! proof that it was not and will not be applied ([`Failure::proves_not_applied`]); anything else
-//! ends the call at once as undetermined (K1, K2). And the deadline bounds everything: look-ups,
-//! waits and attempts (K5).
+//! This module enforces two rules of the contract. First, a read is retried freely, but a write
+//! only if it provably was not and will not be applied ([`Failure::proves_not_applied`]); any other
+//! failure immediately ends the write as undetermined (K1, K2). Second, the deadline bounds all
+//! lookups, waits and attempts (K5).
 
 mod backoff;
 mod call;

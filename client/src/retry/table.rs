@@ -1,4 +1,4 @@
-//! What follows from each failure.
+//! The reaction to each failure.
 //!
 //! | failure | then |
 //! | --- | --- |
@@ -22,43 +22,43 @@ use super::call::Access;
 use super::failure::{Failure, Misrouted};
 use crate::routing::{Peer, Route};
 
-/// What to do about a failure.
+/// The reaction to a failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Ask this peer, at once.
+    /// Retry at this peer immediately.
     SwitchLeader(Peer),
-    /// Take these routes and ask again, at once.
+    /// Cache these routes and retry immediately.
     TakeRoutes(Vec<Route>),
-    /// Wait, and ask placement about the region.
+    /// Wait, then look up the region at placement.
     Refresh {
-        /// What to forget before.
+        /// The routing information to invalidate first.
         forget: Forget,
     },
-    /// Wait at least so long, and ask the same peer again.
+    /// Wait, then retry at the same peer.
     RetryHere {
-        /// Asked for by the store.
+        /// The minimum wait, as requested by the store.
         wait: Duration,
     },
-    /// Definitely not applied, and no use to try again.
+    /// Fail: the request was definitely not applied, and retrying is useless.
     Fail,
-    /// Perhaps applied.
+    /// Fail: the write may have been applied.
     GiveUpUndetermined,
 }
 
-/// What is not to be relied on any more.
+/// The routing information to invalidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Forget {
-    /// That this peer can help; the route stays.
+    /// Skip this peer, but keep the route.
     Peer,
-    /// The same, and where its store is.
+    /// Skip this peer, and drop its store's address.
     PeerAndAddress,
-    /// The route.
+    /// Drop the route.
     Route,
-    /// The route, and where the store is.
+    /// Drop the route and the store's address.
     RouteAndAddress,
 }
 
-/// The table.
+/// Returns the reaction to a failure, following the table in the module docs.
 pub(super) fn decide(failure: &Failure, access: Access) -> Decision {
     if access == Access::Write && !failure.proves_not_applied() && !planted(Mutant::ResentInDoubt) {
         return Decision::GiveUpUndetermined;

@@ -1,4 +1,4 @@
-//! Situations of one call, told step by step; then any situation at all.
+//! Step-by-step scenarios of one call, followed by randomized ones.
 
 use std::time::Duration;
 

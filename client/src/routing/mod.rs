@@ -1,11 +1,11 @@
 //! The routing table: the regions and stores that this client knows.
 //!
-//! Bounds here are in the view of a raw asker (see `tinykv-keys`): plain bytes that are compared
-//! with keys as they are. They come from placement and, in errors about epochs, from stores.
+//! Bounds here use the raw view (see `tinykv-keys`): plain bytes that are compared directly with
+//! keys. They come from placement, and from stores' epoch errors.
 //!
-//! What is here may be outdated at any time; a store refuses a request that was sent by an
-//! outdated route, and says what is right. So routes are a hint that costs a round trip when it is
-//! wrong, and nothing else (K6).
+//! Any entry may be stale. A store rejects a request that was sent on a stale route, and returns a
+//! correction. Routes are therefore only hints: a wrong one costs a round trip and nothing else
+//! (K6).
 
 mod route;
 mod routes;

@@ -1,19 +1,19 @@
-//! One region, and the points of the key space by which a route is looked for.
+//! The route of a region, and the points in the key space by which routes are looked up.
 
 use std::fmt;
 
 use bytes::Bytes;
 use tinykv_keys::Bounds;
 
-/// A region. Never 0, never reused.
+/// A region ID. Never 0, never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RegionId(pub u64);
 
-/// A replica of a region. Never 0, never reused.
+/// The ID of a region's replica. Never 0, never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerId(pub u64);
 
-/// A store. Never 0, never reused.
+/// A store ID. Never 0, never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u64);
 
@@ -29,17 +29,17 @@ macro_rules! display_number {
 
 display_number!(RegionId, PeerId, StoreId);
 
-/// Tells an older picture of a region from a newer one. Both halves only grow.
+/// The version of a region's metadata, used to detect stale routes. Neither counter ever decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Epoch {
-    /// Raised by membership changes.
+    /// Incremented by membership changes.
     pub conf_ver: u64,
-    /// Raised by splits and merges.
+    /// Incremented by splits and merges.
     pub version: u64,
 }
 
 impl Epoch {
-    /// Whether this picture is older than the other in either half.
+    /// Returns whether either counter is lower than that of `other`.
     pub fn is_behind(self, other: Epoch) -> bool {
         self.conf_ver < other.conf_ver || self.version < other.version
     }
@@ -48,11 +48,11 @@ impl Epoch {
 /// A replica of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
+    /// The peer's ID.
     pub id: PeerId,
-    /// The store that holds it.
+    /// The store that holds the peer.
     pub store: StoreId,
-    /// Whether it can lead: learners cannot.
+    /// Whether the peer is a voter. Learners cannot lead.
     pub votes: bool,
 }
 
@@ -61,25 +61,25 @@ pub struct Peer {
 pub struct Route {
     /// The region.
     pub region: RegionId,
-    /// How new this picture is.
+    /// The version of this route.
     pub epoch: Epoch,
     /// First key.
     pub start: Bytes,
-    /// First key after the region; empty means that there is none.
+    /// First key after the region; empty means unbounded.
     pub end: Bytes,
-    /// The replicas, in the order in which they came.
+    /// The replicas, in the order in which they were reported.
     pub peers: Vec<Peer>,
     /// The leader, if it is known; always one of `peers`.
     pub leader: Option<PeerId>,
 }
 
 impl Route {
-    /// The bounds.
+    /// Returns the region's bounds.
     pub fn bounds(&self) -> Bounds<'_> {
         Bounds::new(&self.start, &self.end)
     }
 
-    /// Whether the region contains the point.
+    /// Returns whether the region contains the point.
     pub fn contains(&self, point: &Point) -> bool {
         match point {
             Point::At(key) => self.bounds().contains(key),
@@ -90,13 +90,13 @@ impl Route {
         }
     }
 
-    /// One of the replicas.
+    /// Returns the replica with this ID.
     pub fn peer(&self, id: PeerId) -> Option<Peer> {
         self.peers.iter().copied().find(|peer| peer.id == id)
     }
 }
 
-/// `region 5 (epoch 1/3)`, the epoch as conf_ver/version.
+/// Formats the route as `region 5 (epoch 1/3)`, where the epoch is `conf_ver/version`.
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Epoch { conf_ver, version } = self.epoch;
@@ -104,11 +104,11 @@ impl fmt::Display for Route {
     }
 }
 
-/// By what a region is looked for.
+/// A position in the key space that selects a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Point {
     /// The region that contains this key.
     At(Bytes),
-    /// The region that contains the keys just below this one; empty: the last region.
+    /// The region that contains the keys just below this one. An empty key selects the last region.
     Below(Bytes),
 }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use super::{PeerId, Point, RegionId, Route, StoreId};
 
-/// Routes kept at most. Beyond that the one farthest up the key space goes; it is looked up again
-/// when it is needed.
+/// Maximum number of cached routes. Beyond it, the route with the highest start key is evicted, and
+/// is looked up again when needed.
 pub const ROUTES_MAX: usize = 100_000;
 
-/// What the client knows about regions and stores.
+/// The client's cache of routes and store addresses.
 ///
-/// Routes never overlap. Of two that do, the one of the older epoch goes.
+/// Cached routes never overlap. If two routes conflict, the one with the older epoch is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     /// Routes by their first key.
@@ -26,22 +26,22 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Nothing known yet.
+    /// Creates an empty cache.
     pub fn new() -> Routes {
         Routes::default()
     }
 
-    /// How many routes are known.
+    /// Returns the number of cached routes.
     pub fn len(&self) -> usize {
         self.by_start.len()
     }
 
-    /// Whether no route is known.
+    /// Returns whether no route is cached.
     pub fn is_empty(&self) -> bool {
         self.by_start.is_empty()
     }
 
-    /// The route of the region that contains a point.
+    /// Returns the route of the region that contains a point.
     pub fn find(&self, point: &Point) -> Option<&Arc<Route>> {
         let up_to = match point {
             Point::At(key) => Bound::Included(key),
@@ -55,13 +55,13 @@ impl Routes {
         route.contains(point).then_some(route)
     }
 
-    /// The route of a region.
+    /// Returns the route of a region.
     pub fn region(&self, region: RegionId) -> Option<&Arc<Route>> {
         self.by_start.get(self.starts.get(&region)?)
     }
 
-    /// Learns a route. What it overlaps goes, unless that is newer: then the new one is forgotten.
-    /// A route without keys or voters is none.
+    /// Caches a route and evicts the routes that it overlaps. The route is ignored if an
+    /// overlapping one is newer, or if it has an empty range or no voters.
     pub fn insert(&mut self, route: Route) {
         let outdated = |known: &Route| {
             if known.region == route.region {
@@ -90,15 +90,14 @@ impl Routes {
         }
     }
 
-    /// Forgets the route of a region.
+    /// Removes the route of a region.
     pub fn forget_region(&mut self, region: RegionId) {
         if let Some(start) = self.starts.remove(&region) {
             self.by_start.remove(&start);
         }
     }
 
-    /// Sets the leader of a region, or that none is known. A peer that the route does not name
-    /// is none of the region's, so the route is forgotten.
+    /// Sets or clears a region's leader. Removes the route if the leader is not among its peers.
     pub fn set_leader(&mut self, region: RegionId, leader: Option<PeerId>) {
         let Some(route) = self
             .starts
@@ -113,22 +112,22 @@ impl Routes {
         }
     }
 
-    /// Where a store is.
+    /// Returns a store's cached address.
     pub fn address(&self, store: StoreId) -> Option<&Arc<str>> {
         self.addresses.get(&store)
     }
 
-    /// Learns where a store is.
+    /// Caches a store's address.
     pub fn set_address(&mut self, store: StoreId, address: &str) {
         self.addresses.insert(store, Arc::from(address));
     }
 
-    /// Forgets where a store is.
+    /// Removes a store's cached address.
     pub fn forget_address(&mut self, store: StoreId) {
         self.addresses.remove(&store);
     }
 
-    /// Regions whose routes overlap one.
+    /// Returns the cached regions that overlap `route`.
     fn overlapping(&self, route: &Route) -> Vec<RegionId> {
         let bounds = route.bounds();
         let before = self.by_start.range::<Bytes, _>(..&route.start).next_back();

@@ -1,17 +1,17 @@
 //! Many calls on one stream to a store: TiKV's `BatchCommands`.
 //!
-//! A connection has one batch stream. It is opened beside the calls that find it closed, which go on their
-//! own meanwhile; it is used once the store has answered a command that does nothing, so a store
-//! that does not know such streams never gets a request this way. What has gathered while the
-//! connection took no more travels together.
+//! Each connection has one batch stream. A call that finds it closed opens it in the background,
+//! and calls are sent as unary calls in the meantime. The stream is used only after the store has
+//! answered a no-op command, so a store without batch streams never receives a real request on one.
+//! Requests that queue up under backpressure are sent in one message.
 //!
-//! A request is *taken* when it is handed to the connection. Up to then it is provably not sent:
-//! it can be given up, and after the end of the stream it can be sent anew. From then on, as for a
-//! call of its own, only an answer tells what became of it (K2).
+//! A request is *taken* when it is passed to the connection. Until then it is provably unsent, so
+//! it can be cancelled, or resent after the stream ends. Afterwards, as with a unary call, only a
+//! response reveals its outcome (K2).
 //!
-//! Limits: [`QUEUE_CALLS_MAX`] requests of up to [`REQUEST_BYTES_MAX`] wait to be taken; callers
-//! beyond wait within their own time. Larger requests go on their own, so that small ones need not
-//! wait behind them.
+//! Limits: the queue holds [`QUEUE_CALLS_MAX`] requests of up to [`REQUEST_BYTES_MAX`] each;
+//! further callers wait until their own deadlines. Larger requests are sent as unary calls, so that
+//! they do not delay small ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,19 +37,19 @@ use tonic::{Code, Status, Streaming};
 use super::connections::{LastReceived, last_cause};
 use super::rpc::RESPONSE_BYTES_MAX;
 
-/// Bytes of a request that goes this way, at most.
+/// Maximum size of a request on the stream, in bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// Requests that wait to be taken, at most.
+/// Maximum number of queued requests.
 const QUEUE_CALLS_MAX: usize = 1_024;
 
-/// Requests that travel together, at most.
+/// Maximum number of requests in one message.
 const TOGETHER_MAX: usize = 128;
 
-/// How long opening may take.
+/// Timeout for opening the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to leave it after opening failed.
+/// Delay before reopening after a failed attempt.
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The batch stream of a connection.
@@ -60,16 +60,16 @@ pub(super) struct BatchStream {
 
 #[derive(Debug, Default)]
 enum State {
-    /// No call has needed it yet.
+    /// No call has needed the stream yet.
     #[default]
     Unused,
-    /// A first answer is awaited, by this task.
+    /// This task is waiting for the first response.
     Opening(#[expect(dead_code, reason = "aborts its task when dropped")] JoinSet<()>),
-    /// It is there.
+    /// The stream is open.
     Open(Arc<OpenStream>),
-    /// It could not be opened.
+    /// The stream could not be opened.
     Failed {
-        /// When to try again; never if the store does not know such streams.
+        /// The time of the next attempt; `None` if the store does not support batch streams.
         again_at: Option<Instant>,
     },
 }
@@ -80,7 +80,7 @@ pub(super) struct OpenStream {
     queue: mpsc::Sender<Queued>,
     waiting: Arc<Waiting>,
     next_id: AtomicU64,
-    /// Reads the answers.
+    /// The task that reads responses.
     _reader: JoinSet<()>,
 }
 
@@ -93,34 +93,35 @@ struct Queued {
     reply: Reply,
 }
 
-/// Where an answer goes, or why there is none.
+/// The channel for a request's response or error.
 type Reply = oneshot::Sender<Result<Answer, Arc<str>>>;
 
-/// Decides between the stream that takes a request and the caller that gives it up: the first of them
-/// has it.
+/// Resolves the race between the stream taking a request and the caller cancelling it. The first to
+/// claim the ticket wins.
 #[derive(Debug, Default)]
 struct Ticket(AtomicBool);
 
-/// Requests that were taken and wait for an answer.
+/// Requests that were taken and await a response.
 #[derive(Debug)]
 struct Waiting {
-    /// By their ids; none once the stream has ended.
+    /// Reply channels by request ID; `None` once the stream has ended.
     replies: Mutex<Option<BTreeMap<u64, Reply>>>,
 }
 
-/// How a request on a stream failed.
+/// The failure of a request on a stream.
 #[derive(Debug)]
 pub(super) enum Broken {
-    /// It was not taken, and will not be.
+    /// The request was not taken, and never will be.
     NotTaken,
-    /// It was taken; then the stream ended.
+    /// The request was taken, and then the stream ended.
     Lost(Arc<str>),
-    /// It was taken; no answer came in time.
+    /// The request was taken, but no response arrived in time.
     Silent,
 }
 
 impl BatchStream {
-    /// The stream, if it is open. Otherwise it is opened now, unless that has begun.
+    /// Returns the stream if it is open. Otherwise starts opening it, unless that is in progress or
+    /// has failed recently.
     pub(super) fn stream(
         self: &Arc<BatchStream>,
         channel: &Channel,
@@ -148,7 +149,7 @@ impl BatchStream {
                     again_at: Some(Instant::now() + OPEN_AGAIN_AFTER),
                 },
             };
-            // This ends the task; there is nothing behind it.
+            // Replacing the state aborts this task, so this must be its last step.
             if let Some(batch_stream) = batch_stream.upgrade() {
                 *batch_stream.state.lock() = state;
             }
@@ -159,7 +160,7 @@ impl BatchStream {
 }
 
 impl OpenStream {
-    /// Opens a stream and waits for the answer to a command that does nothing.
+    /// Opens a stream and waits for the response to a no-op command.
     async fn open(
         channel: Channel,
         last_received: LastReceived,
@@ -199,7 +200,8 @@ impl OpenStream {
         }
     }
 
-    /// Sends one request and waits for its answer until then. Dropping the future gives it up.
+    /// Sends one request and waits for its response until `until`. Dropping the future cancels the
+    /// request.
     pub(super) async fn call(&self, asked: Asked, until: Instant) -> Result<Answer, Broken> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
@@ -228,7 +230,7 @@ impl OpenStream {
     }
 }
 
-/// A call that is under way; dropping it gives it up.
+/// A guard for a call in progress. Dropping it cancels the call.
 struct Called<'a> {
     id: u64,
     ticket: Arc<Ticket>,
@@ -244,7 +246,7 @@ impl Drop for Called<'_> {
 }
 
 impl Ticket {
-    /// Takes the ticket; false if it was taken before.
+    /// Claims the ticket. Returns false if it was already claimed.
     fn have(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
@@ -255,7 +257,7 @@ impl Waiting {
         self.replies.lock().is_some()
     }
 
-    /// Takes the requests whose callers have not given up. After the end of the stream there is none.
+    /// Takes the requests that have not been cancelled. Takes none after the stream has ended.
     fn take(&self, queued: Vec<Queued>) -> BatchCommandsRequest {
         let mut message = BatchCommandsRequest::default();
         let mut replies = self.replies.lock();
@@ -274,7 +276,7 @@ impl Waiting {
         message
     }
 
-    /// Hands out answers. An answer without a waiting caller is dropped.
+    /// Delivers responses to their callers. Responses without a waiting caller are dropped.
     fn answer(&self, message: BatchCommandsResponse) {
         let mut replies = self.replies.lock();
         let Some(replies) = replies.as_mut() else {
@@ -283,7 +285,7 @@ impl Waiting {
         for (id, response) in message.request_ids.into_iter().zip(message.responses) {
             if let Some(reply) = replies.remove(&id) {
                 let answer = response.cmd.ok_or_else(|| Arc::from("an empty answer"));
-                // The caller may have gone at this very moment.
+                // The caller may just have cancelled the call.
                 let _ = reply.send(answer);
             }
         }
@@ -295,17 +297,17 @@ impl Waiting {
         }
     }
 
-    /// The stream has ended: nothing is taken any more, and nothing will be answered.
+    /// Marks the stream as ended and fails all waiting requests.
     fn end(&self, cause: &str) {
         let cause: Arc<str> = Arc::from(cause);
         for reply in self.replies.lock().take().into_iter().flatten() {
-            // The caller may have gone at this very moment.
+            // The caller may just have cancelled the call.
             let _ = reply.1.send(Err(cause.clone()));
         }
     }
 }
 
-/// What the connection sends: all that has gathered, each time it takes more.
+/// Returns the stream of outgoing messages. Each poll batches the requests queued so far.
 fn batches(
     requests: mpsc::Receiver<Queued>,
     waiting: Arc<Waiting>,
@@ -324,7 +326,7 @@ fn batches(
     })
 }
 
-/// Hands out answers until the stream ends.
+/// Delivers responses until the stream ends.
 async fn read(
     mut answers: Streaming<BatchCommandsResponse>,
     waiting: Arc<Waiting>,

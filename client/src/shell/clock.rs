@@ -1,36 +1,36 @@
-//! The clock of the shell: time since the client was made.
+//! The shell's clock: time since the client was created.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Time as a duration since the client was made, on the runtime's monotonic clock.
+/// Measures the time since the client was created, on the runtime's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: Instant,
 }
 
 impl Clock {
-    /// A clock that shows zero now.
+    /// Creates a clock that starts at zero.
     pub(crate) fn new() -> Clock {
         Clock {
             origin: Instant::now(),
         }
     }
 
-    /// The time.
+    /// Returns the time since the clock was created.
     pub(crate) fn now(self) -> Duration {
         self.origin.elapsed()
     }
 
-    /// The runtime's instant of a time.
+    /// Converts a time on this clock into a runtime instant.
     pub(crate) fn instant(self, time: Duration) -> Instant {
         self.origin + time
     }
 }
 
-/// A number that differs from process to process and from call to call.
+/// Returns a seed that differs between processes and between calls.
 pub(crate) fn random_seed() -> u64 {
     RandomState::new().build_hasher().finish()
 }

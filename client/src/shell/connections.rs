@@ -1,9 +1,9 @@
-//! Connections to placement members and stores: one HTTP/2 connection an address, kept.
+//! The connection pool: one persistent HTTP/2 connection per placement member or store address.
 //!
-//! A connection is made when it is first needed, by the first call that does; others wait for the
-//! same attempt. It is kept alive by pings, so a dead peer is noticed also while nothing is asked.
-//! One that failed, or was silent for a whole attempt, is dropped and made anew: after a partition
-//! an old connection may wait long for its next retransmission.
+//! The first call that needs a connection opens it, and concurrent calls wait for the same attempt.
+//! Keep-alive pings detect a dead peer even while the connection is idle. A connection that fails,
+//! or is silent for a whole attempt, is dropped and reopened: after a partition, an old connection
+//! may wait a long time for its next retransmission.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -21,20 +21,20 @@ use tonic::transport::Endpoint;
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
 
-/// How long making a connection may take.
+/// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the other side is pinged.
+/// Interval between keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long it may take to answer a ping.
+/// Timeout for the response to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Bytes the other side may send ahead on one stream, and on the connection.
+/// HTTP/2 receive windows per stream and per connection, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// Addresses kept at most; beyond that the first in order goes.
+/// Maximum number of pooled connections. Beyond it, the lowest address in sort order is evicted.
 const CONNECTIONS_MAX: usize = 1_024;
 
 /// All connections of a client.
@@ -48,25 +48,26 @@ pub(crate) struct Connections {
 #[derive(Debug, Default)]
 struct Pool {
     by_address: BTreeMap<Arc<str>, Pooled>,
-    /// Numbers connections, so that a late complaint about an old one does not drop the new one.
+    /// Numbers the connections, so that a late failure of an old connection does not drop its
+    /// replacement.
     next_number: u64,
 }
 
-/// A connection that was made or is being made.
+/// A connection that is established or being established.
 #[derive(Clone, Debug)]
 struct Pooled {
     number: u64,
     channel: Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>,
     last_received: LastReceived,
-    /// For many calls on one stream; only stores have one.
+    /// The connection's batch stream; used only for stores.
     batch_stream: Arc<BatchStream>,
 }
 
-/// When something was last received on a connection.
+/// The time at which data was last received on a connection.
 #[derive(Clone, Debug)]
 pub(super) struct LastReceived {
     clock: Clock,
-    /// In microseconds of the clock.
+    /// The time on `clock`, in microseconds.
     at: Arc<AtomicU64>,
 }
 
@@ -89,7 +90,8 @@ impl Connections {
         }
     }
 
-    /// The connection to an address, made now if there is none. Fails with a sentence.
+    /// Returns the connection to an address, opening it if necessary. The error is a readable
+    /// message.
     pub(crate) async fn get(&self, address: &str) -> Result<Connection, Arc<str>> {
         let (address, pooled) = self
             .pool
@@ -110,19 +112,19 @@ impl Connections {
         }
     }
 
-    /// The other side of a connection answered.
+    /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
         connection.last_received.now();
     }
 
-    /// A connection failed.
+    /// Removes a failed connection from the pool.
     pub(crate) fn on_failure(&self, connection: &Connection) {
         self.pool
             .lock()
             .remove(&connection.address, connection.number);
     }
 
-    /// A call has waited in vain since this time.
+    /// Handles a timeout: drops the connection if it has received nothing since `since`.
     pub(crate) fn on_silence(&self, connection: &Connection, since: Duration) {
         if connection.last_received.last() < since {
             self.on_failure(connection);
@@ -131,14 +133,14 @@ impl Connections {
 }
 
 impl Connection {
-    /// The stream for many calls, if it is open; if not, it is being opened.
+    /// Returns the batch stream if it is open, and otherwise starts opening it.
     pub(super) fn stream(&self) -> Option<Arc<OpenStream>> {
         self.batch_stream.stream(&self.channel, &self.last_received)
     }
 }
 
 impl LastReceived {
-    /// Something was received.
+    /// Records that data was just received.
     pub(super) fn now(&self) {
         let now = self.clock.now().as_micros() as u64;
         self.at.fetch_max(now, Ordering::Relaxed);
@@ -150,7 +152,7 @@ impl LastReceived {
 }
 
 impl Pool {
-    /// The connection to an address, begun now if there is none.
+    /// Returns the pool entry for an address, creating it if necessary.
     fn pooled(
         &mut self,
         address: &str,
@@ -180,7 +182,7 @@ impl Pool {
         (address, pooled)
     }
 
-    /// Drops the connection to an address if it is still the one of this number.
+    /// Drops the connection to an address if it still has this number.
     fn remove(&mut self, address: &str, number: u64) {
         if self
             .by_address
@@ -192,10 +194,10 @@ impl Pool {
     }
 }
 
-/// Makes a connection.
+/// Opens a connection.
 async fn connect(address: Arc<str>, credentials: Credentials) -> Result<Channel, Arc<str>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| Arc::from(format!("{address} is no host:port")))?
+        .map_err(|_| Arc::from(format!("{address} is not a valid host:port")))?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(PING_INTERVAL)
@@ -209,7 +211,7 @@ async fn connect(address: Arc<str>, credentials: Credentials) -> Result<Channel,
         .map_err(|error| Arc::from(last_cause(&error)))
 }
 
-/// Whether an error of this kind is in the chain of a status.
+/// Returns whether the source chain of `status` contains an error of type `E`.
 pub(crate) fn has_cause<E: Error + 'static>(status: &Status) -> bool {
     let mut cause: Option<&(dyn Error + 'static)> = status.source();
     while let Some(error) = cause {
@@ -221,7 +223,7 @@ pub(crate) fn has_cause<E: Error + 'static>(status: &Status) -> bool {
     false
 }
 
-/// What an error says at the bottom of its chain; the layers above only say "transport error".
+/// Returns the message of an error's root cause. The outer layers only say "transport error".
 pub(crate) fn last_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {

@@ -1,9 +1,9 @@
-//! The driver of a call: carries out its steps, and traces it.
+//! The driver, which executes and traces the steps of a call.
 //!
-//! A call is a span of level `DEBUG` named `tinykv_call`. Its fields: `request` (its id), `call` (`raw_put` and the like),
-//! `attempts`, `region` and `store` of the last one, and `outcome`: `ok`, `definitely_not` or
-//! `undetermined`, or none if the caller gave the call up. An attempt that fails is an event in it.
-//! Neither keys nor values are in them.
+//! Each call has a `DEBUG` span named `tinykv_call`. Its fields are `request` (the ID), `call`
+//! (such as `raw_put`), `attempts`, the last attempt's `region` and `store`, and `outcome`. The
+//! outcome is `ok`, `definitely_not` or `undetermined`, and is absent if the caller cancelled the
+//! call. Each failed attempt is an event in the span. Keys and values are never recorded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +32,7 @@ use crate::route_fallback::{OwnStore, RouteFallback};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
 use crate::wire;
 
-/// How long placement has to answer before the fallback is used: longer than its leaders take to
-/// follow each other.
+/// Time to wait for placement before using the fallback. Longer than a placement failover.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The wait between the attempts of a request to placement.
@@ -42,34 +41,35 @@ const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A look-up at placement. Look-ups are rare and their futures large, so they are boxed.
 type Lookup<'a, T> = BoxFuture<'a, Result<T, LookupFailure>>;
 
-/// Everything calls share.
+/// The state shared by all calls of a client.
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) clock: Clock,
     connections: Arc<Connections>,
     pub(crate) placement: Link,
-    /// How the calls' keys stand among the bounds of regions.
+    /// The view of region bounds that matches this client's keys.
     asker: Asker,
     /// Used when placement does not answer.
     fallback: Option<Arc<dyn RouteFallback>>,
     /// The store of this process, if there is one.
     own: Option<OwnStore>,
     routes: Mutex<Routes>,
-    /// Draws the seeds of calls.
+    /// Generates the seeds of calls.
     seeds: Mutex<Random>,
 }
 
 /// An attempt of a call, for its span.
 #[derive(Clone, Copy, Debug, Default)]
 struct LastAttempt {
-    /// Counted from 1; 0: there was none.
+    /// The attempt's number, starting at 1; 0 if there was no attempt.
     number: u64,
     region: RegionId,
     store: StoreId,
 }
 
 impl Driver {
-    /// A driver that knows only the addresses of placement, and perhaps a fallback.
+    /// Creates a driver with an empty route cache, from placement's addresses and an optional
+    /// fallback.
     pub(crate) fn new(
         placements: &[String],
         asker: Asker,
@@ -95,8 +95,8 @@ impl Driver {
         }
     }
 
-    /// Makes one call for one region, until the deadline. `request` is asked for every attempt, by
-    /// the route it will be sent by. Returns the answer and the route that brought it.
+    /// Makes one call to one region, retrying until the deadline. `request` builds the request for
+    /// each attempt's target. Returns the response and the route on which it was served.
     pub(crate) async fn call<R: Rpc>(
         &self,
         point: Point,
@@ -107,8 +107,8 @@ impl Driver {
         self.call_as(R::ACCESS, point, deadline, request).await
     }
 
-    /// The same for a request that may only read although others of its kind write, or the other way
-    /// round. An error of `request` ends the call before it is sent.
+    /// Like `call`, but overrides the request type's default `Access`. An error from `request` ends
+    /// the call before that attempt is sent.
     pub(crate) async fn call_as<R: Rpc>(
         &self,
         access: Access,
@@ -119,7 +119,7 @@ impl Driver {
         R::drive(self, access, point, deadline, &mut request).await
     }
 
-    /// Makes the call `name` inside its span, and returns the route that brought the response.
+    /// Makes the call `name` inside its span, and returns the route on which it was served.
     pub(super) async fn traced(
         &self,
         name: &'static str,
@@ -154,7 +154,7 @@ impl Driver {
         called
     }
 
-    /// Makes attempts until one brings an answer or the call is over.
+    /// Makes attempts until one succeeds or the call fails.
     async fn attempt(
         &self,
         mut call: Call,
@@ -188,7 +188,7 @@ impl Driver {
         }
     }
 
-    /// The route of the region that contains a point, cached or looked up.
+    /// Returns the route of the region that contains a point, from the cache or from placement.
     pub(crate) async fn locate(
         &self,
         point: Point,
@@ -198,19 +198,19 @@ impl Driver {
         Ok(self.until_sent(&mut call).await?.route)
     }
 
-    /// Where a store is, as placement says now.
+    /// Looks up a store's address at placement, bypassing the cache.
     pub(crate) async fn store_address(&self, store: StoreId, deadline: Duration) -> Option<String> {
         let found = lookup::store_address(&self.placement, store, deadline).await;
         found.ok()
     }
 
-    /// Where placement's leader is, as its members say now.
+    /// Asks placement's members for the current leader's address.
     pub(crate) async fn placement_leader(&self, deadline: Duration) -> Result<Address, Error> {
         let found = self.placement.find_leader(deadline, None).await;
         found.map_err(|error| Error::before(LookupFailure::from(error).into()))
     }
 
-    /// Asks placement until it answers, through elections.
+    /// Sends a request to placement, retrying through elections until the deadline.
     pub(crate) async fn ask_placement<R: PlacementRequest>(
         &self,
         request: R,
@@ -237,7 +237,7 @@ impl Driver {
         })
     }
 
-    /// The next call for the region looks it up.
+    /// Evicts a region's route, so that the next call looks it up.
     pub(crate) fn forget(&self, region: RegionId) {
         self.routes.lock().forget_region(region);
     }
@@ -248,12 +248,12 @@ impl Driver {
         Call::new(access, point, now, deadline.saturating_sub(now), seed)
     }
 
-    /// Waits between attempts that are no calls, with a jitter of their own.
+    /// Returns an independently seeded backoff, for retry loops outside a call.
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(Random::new(self.seeds.lock().next_u64()))
     }
 
-    /// Carries out the steps of a call up to its next attempt.
+    /// Executes the steps of a call up to its next attempt.
     async fn until_sent(&self, call: &mut Call) -> Result<Target, Error> {
         loop {
             let step = call.next(&self.routes.lock(), self.clock.now());
@@ -283,7 +283,7 @@ impl Driver {
         }
     }
 
-    /// Why another attempt at placement is of no use.
+    /// Returns the reason if retrying at placement cannot succeed.
     fn lasting_failure(&self) -> Option<Reason> {
         let wrong = self
             .placement

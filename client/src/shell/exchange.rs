@@ -1,4 +1,4 @@
-//! One request to a store and its answer, or how it failed.
+//! Sends one request to a store and classifies the result.
 
 use std::error::Error;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::messages::{Messages, Via};
 use crate::retry::{Failure, Target};
 use crate::route_fallback::OwnStore;
 
-/// Sends the prepared request where the target says. The deadline travels with it (K5).
+/// Sends the prepared request to its target. The request includes the deadline (K5).
 pub(super) async fn exchange(
     connections: &Connections,
     own: Option<&OwnStore>,
@@ -79,7 +79,7 @@ pub(super) async fn exchange(
     }
 }
 
-/// What became of a request on a stream.
+/// Converts the result of a request on a batch stream, and updates the connection's health.
 fn on_stream(
     connections: &Connections,
     connection: &Connection,
@@ -89,7 +89,7 @@ fn on_stream(
 ) -> Result<Answer, Failure> {
     match called {
         Ok(answer) => Ok(answer),
-        // Not sent, so the same store may be asked once more, another way.
+        // The request was not sent, so it may be retried at the same store.
         Err(Broken::NotTaken) => Err(Failure::Busy {
             reason: "the stream took no more requests".to_owned(),
             wait: Duration::ZERO,
@@ -107,7 +107,7 @@ fn on_stream(
     }
 }
 
-/// What a failed call amounts to, and what that says about its connection.
+/// Classifies a failed unary call, and updates the connection's health.
 fn failed(
     connections: &Connections,
     connection: &Connection,
@@ -116,7 +116,7 @@ fn failed(
     timeout: Duration,
 ) -> Failure {
     if status.source().is_none() {
-        // The other side said so itself.
+        // The status came from the server, so the connection works.
         connections.on_answer(connection);
     } else if status.code() == Code::DeadlineExceeded {
         connections.on_silence(connection, began);
@@ -126,7 +126,7 @@ fn failed(
     classify(status, timeout)
 }
 
-/// What a status proves about a request.
+/// Converts a gRPC status into a `Failure`.
 fn classify(status: &Status, timeout: Duration) -> Failure {
     if has_cause::<ConnectError>(status) {
         return Failure::NotSent {
@@ -166,7 +166,8 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
 
 /// Returns whether a store refused the request before decoding it.
 fn is_refused_unread(status: &Status) -> bool {
-    // tonic has the same words for a response that is too long. Only a status from the store has headers.
+    // tonic uses the same text for a response that is too long. Only a status from the store has
+    // headers.
     let is_too_long = status
         .message()
         .contains("decoded message length too large");

@@ -1,5 +1,5 @@
-//! Look-ups: where regions and stores are, as placement says. Each is one attempt; the call decides
-//! whether there is another.
+//! Lookups of regions and store addresses at placement. Each makes one attempt; the call decides
+//! whether to retry.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::retry::LookupFailure;
 use crate::routing::{Point, Route, StoreId};
 use crate::wire;
 
-/// Longer than any boundary can be: a plain key of the longest kind, or its encoding.
+/// A length that exceeds every boundary: both the longest plain key and its encoding.
 const BEYOND_ALL_KEYS: usize = KEY_BYTES_MAX / 8 * 9 + 4_096;
 
-/// The region that contains a point.
+/// Looks up the region that contains a point.
 pub(super) async fn locate(
     placement: &Link,
     asker: Asker,
@@ -42,7 +42,7 @@ pub(super) async fn locate(
     }
 }
 
-/// Where a store is.
+/// Looks up a store's address.
 pub(super) async fn store_address(
     placement: &Link,
     store: StoreId,
@@ -62,7 +62,7 @@ pub(super) async fn store_address(
     }
 }
 
-/// A key as placement has to be given it.
+/// Converts a key into the form that placement expects.
 fn bound(asker: Asker, key: &Bytes) -> Bytes {
     match asker {
         Asker::Encoded => Bytes::from(memcomparable::encode(key)),
@@ -70,7 +70,7 @@ fn bound(asker: Asker, key: &Bytes) -> Bytes {
     }
 }
 
-/// The route in an answer.
+/// Extracts the route from a response.
 fn to_route(asker: Asker, answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
     let leader = answer.leader;
     let region = answer.region.map(|region| match asker {

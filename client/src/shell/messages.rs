@@ -19,7 +19,7 @@ use crate::retry::{Failure, Target};
 use crate::route_fallback::OwnStore;
 use crate::wire::verdict;
 
-/// The way that a unary call takes.
+/// The transport of a unary call.
 pub(super) enum Via {
     /// A connection to a store.
     Channel(Channel),
@@ -27,9 +27,9 @@ pub(super) enum Via {
     OwnStore(OwnStore),
 }
 
-/// Makes the request of each attempt, and keeps the response that ends the call.
+/// Builds the request of each attempt, and keeps the response that ends the call.
 pub(super) trait Messages: Send {
-    /// Makes the request of the next attempt. An error ends the call.
+    /// Builds the request of the next attempt. An error ends the call.
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error>;
 
     /// Takes the prepared request as a command for a batch stream, if it can be sent as one.

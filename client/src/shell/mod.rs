@@ -1,8 +1,8 @@
-//! What touches the network: connections, look-ups, stores, and the driver of a call.
+//! The network layer: connections, lookups, requests to stores, and the driver of a call.
 //!
-//! Nothing here decides anything. The driver ([`drive`]) carries out the steps of a
-//! [`crate::retry::Call`]; [`exchange`] is the only place that sends a request to a store, so that
-//! many calls share one stream there ([`batch_stream`]) without a difference to them.
+//! This layer makes no decisions. The driver ([`drive`]) executes the steps of a
+//! [`crate::retry::Call`]. Only [`exchange`] sends requests to stores, so calls can transparently
+//! share one stream ([`batch_stream`]).
 
 mod batch_stream;
 mod clock;

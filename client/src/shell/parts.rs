@@ -1,4 +1,4 @@
-//! Calls over many keys or regions: each is several calls for one region.
+//! Calls over many keys or regions, executed as several single-region calls.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::range::Visit;
 use crate::retry::Target;
 use crate::routing::Point;
 
-/// Parts of a batch under way at once.
+/// Maximum number of a batch's parts in flight.
 pub(crate) const PARTS_AT_ONCE: usize = 8;
 
 impl Driver {
@@ -29,7 +29,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Cuts sorted items into what one request each can carry, by the routes known now.
+    /// Splits sorted items into groups that each fit into one request, using the current routes.
     pub(crate) async fn group<'a, T: Item>(
         &self,
         items: &'a [T],
@@ -48,8 +48,8 @@ impl Driver {
         Ok(groups)
     }
 
-    /// Sends sorted items to their regions, and returns what each request carried with its answer, in
-    /// order. The first failure ends the calls that are under way.
+    /// Sends sorted items to their regions, and returns each request's items with its response, in
+    /// order. The first failure cancels the calls in flight.
     pub(crate) async fn call_all<'a, T, R>(
         &self,
         items: &'a [T],
@@ -64,7 +64,7 @@ impl Driver {
             return self.call_group(items, deadline, request).await;
         }
         let groups = Box::pin(self.group(items, deadline)).await?;
-        // A list and no lazy stream: a closure that borrows would keep this from being `Send`.
+        // Collect eagerly: a lazy stream with a borrowing closure would not be `Send`.
         let calls: Vec<_> = groups
             .into_iter()
             .map(|group| self.call_group(group, deadline, request))
@@ -76,8 +76,8 @@ impl Driver {
         Ok(answers.into_iter().flatten().collect())
     }
 
-    /// Sends what was one region's when the batch was cut, and is several regions' if that was split
-    /// since.
+    /// Sends one region's group of items. This takes several requests if the region has split since
+    /// the items were grouped.
     async fn call_group<'a, T, R>(
         &self,
         group: &'a [T],
@@ -88,7 +88,7 @@ impl Driver {
         T: Item + Send + Sync,
         R: Rpc,
     {
-        // Answers are large, and mostly there is one.
+        // Responses are large, and usually there is only one.
         let mut answers = Vec::with_capacity(1);
         let mut rest = group;
         let mut parts = Parts::new(group);

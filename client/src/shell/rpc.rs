@@ -1,4 +1,4 @@
-//! The calls of a store that this client makes: how each is sent.
+//! The RPC method of each request that this client sends to stores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::route_fallback::OwnStore;
 use crate::routing::{Point, Route};
 use crate::wire::Ask;
 
-/// Bytes of a response at most. Stores keep pages far below; a single value has up to 8 MiB.
+/// Maximum size of a response, in bytes. Pages are far smaller, and a single value has up to 8 MiB.
 pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Makes the request of one attempt, for the target that it will be sent to.
+/// Builds the request of one attempt for its target.
 pub(crate) type MakeRequest<'a, R> = &'a mut (dyn FnMut(&Target) -> Result<R, Error> + Send);
 
-/// A call in progress. It ends with the response and the route that brought it.
+/// A call in progress. It resolves to the response and the route on which it was served.
 pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
 
 /// A request that can be sent.
@@ -47,7 +47,7 @@ pub(crate) trait Rpc: Ask {
     where
         Self: Sized;
 
-    /// Sends the request as a call of its own.
+    /// Sends the request as a unary call.
     fn unary(
         channel: Channel,
         request: Request<Self>,
@@ -55,7 +55,7 @@ pub(crate) trait Rpc: Ask {
     where
         Self: Sized;
 
-    /// Makes the call at the store of this process.
+    /// Sends the request to the store in this process.
     fn within(
         store: OwnStore,
         request: Request<Self>,
@@ -63,7 +63,8 @@ pub(crate) trait Rpc: Ask {
     where
         Self: Sized;
 
-    /// The request as one of many on a stream, if it can be one; else itself.
+    /// Converts the request into a batch stream command, or returns it unchanged if it has no such
+    /// form.
     fn into_command(self) -> Result<Asked, Self>
     where
         Self: Sized,
@@ -71,7 +72,7 @@ pub(crate) trait Rpc: Ask {
         Err(self)
     }
 
-    /// The response, if this answers such a request.
+    /// Extracts the response from a batch stream result, if it has the matching type.
     fn from_command(_answer: Answer) -> Option<Self::Response> {
         None
     }

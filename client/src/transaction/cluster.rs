@@ -1,4 +1,4 @@
-//! What all transactions of a client share: the way to the stores, timestamps, the keyspace.
+//! The state shared by a client's transactions: the driver, timestamps and the keyspace.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,28 +17,28 @@ use crate::error::{Error, Reason};
 use crate::routing::Point;
 use crate::shell::Driver;
 
-/// What all transactions of a client share.
+/// The state shared by all transactions of a client.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) driver: Driver,
     timestamps: Timestamps,
     keyspace: Keyspace,
-    /// How long a call may take.
+    /// The time limit of a call.
     limit: Duration,
     runtime: Handle,
     /// Tasks that continue after a call has returned.
     background: Mutex<JoinSet<()>>,
 }
 
-/// Where the keys of a client stand among all keys.
+/// The keyspace that contains a client's keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
-    /// What all of them begin with; empty without a keyspace.
+    /// The prefix of every key; empty without a keyspace.
     prefix: Bytes,
 }
 
 impl Cluster {
-    /// Asks placement for the keyspace, if one is wanted, and for a first region.
+    /// Connects by looking up the keyspace, if one is configured, and a first region.
     pub(crate) async fn connect(
         placements: &[String],
         options: TransactionOptions,
@@ -60,17 +60,17 @@ impl Cluster {
         }))
     }
 
-    /// When a call that begins now has to be over.
+    /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Duration {
         self.driver.clock.now() + self.limit
     }
 
-    /// A timestamp later than every one that was given out before this call.
+    /// Returns a timestamp later than all those allocated before this call.
     pub(crate) async fn now(&self, deadline: Duration) -> Result<Timestamp, Error> {
         self.timestamps.draw(&self.driver, deadline).await
     }
 
-    /// Makes sure that what is committed from now on is committed later than this.
+    /// Ensures that all future commits have timestamps later than `at`.
     pub(crate) async fn pass(&self, at: Timestamp, deadline: Duration) -> Result<(), Error> {
         if self.timestamps.latest() < at {
             self.now(deadline).await?;
@@ -82,14 +82,15 @@ impl Cluster {
         &self.keyspace
     }
 
-    /// Lets something go on after its caller has returned. It ends with the runtime.
+    /// Spawns a background task that may outlive its caller. It ends with the runtime at the
+    /// latest.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut background = self.background.lock();
         while background.try_join_next().is_some() {}
         background.spawn_on(work, &self.runtime);
     }
 
-    /// Waits for all that was let go on.
+    /// Waits for all background tasks.
     pub(crate) async fn settle(&self) {
         let mut background = std::mem::take(&mut *self.background.lock());
         while background.join_next().await.is_some() {}
@@ -121,7 +122,7 @@ impl Keyspace {
         })
     }
 
-    /// A key as stores know it.
+    /// Adds the keyspace prefix to a key.
     pub(crate) fn stored(&self, key: &Bytes) -> Bytes {
         match self.prefix.is_empty() {
             true => key.clone(),
@@ -129,7 +130,7 @@ impl Keyspace {
         }
     }
 
-    /// The end of a range as stores know it; empty: there is none.
+    /// Adds the keyspace prefix to a range's end. An empty end becomes the end of the keyspace.
     pub(crate) fn stored_end(&self, end: &Bytes) -> Bytes {
         match end.is_empty() {
             true => crate::range::prefix_end(&self.prefix),
@@ -137,7 +138,7 @@ impl Keyspace {
         }
     }
 
-    /// A stored key as the program knows it.
+    /// Strips the keyspace prefix from a stored key.
     pub(crate) fn own(&self, key: &Bytes) -> Bytes {
         match key.starts_with(&self.prefix) {
             true => key.slice(self.prefix.len()..),
@@ -145,7 +146,7 @@ impl Keyspace {
         }
     }
 
-    /// An error with the keys as the program knows them.
+    /// Strips the keyspace prefix from the key in an error.
     pub(crate) fn own_error(&self, mut error: TransactionError) -> TransactionError {
         if let TransactionError::WriteConflict { key }
         | TransactionError::Locked { key, .. }
@@ -157,7 +158,7 @@ impl Keyspace {
         error
     }
 
-    /// What a request has to say about its keys.
+    /// Returns a request context with the API version for this keyspace.
     pub(crate) fn context(&self) -> kvrpcpb::Context {
         let api_version = match self.prefix.is_empty() {
             true => kvrpcpb::ApiVersion::V1,

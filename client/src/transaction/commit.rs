@@ -1,12 +1,14 @@
 //! The steps of a commit.
 //!
-//! If all keys are in one region, its leader commits them at once and says when. Otherwise every key is locked
-//! first, together with its new value. A small transaction is committed as soon as all its locks are there, at the
-//! latest of the times that its leaders chose. For a large one a commit timestamp is drawn, and the primary
-//! key is committed at it: that decides the transaction, and the other keys follow. A commit whose answer was
-//! lost is asked about, and the question decides: if the primary key is not committed by then, it never will
-//! be. So a program learns what became of its transaction unless the region of the primary key cannot be
-//! reached.
+//! If all keys are in one region, its leader commits them in one phase and returns the commit
+//! timestamp. Otherwise every key is first locked together with its new value. A small transaction
+//! is committed as soon as all its locks are written, at the latest of the timestamps that its
+//! leaders chose. A large one allocates a commit timestamp and commits its primary key. That
+//! decides the transaction, and the other keys follow.
+//!
+//! If the response to a commit is lost, the client checks the transaction's status. The check is
+//! decisive: a primary key that is not committed by then never will be. A program therefore learns
+//! the outcome unless the primary key's region is unreachable.
 
 use std::time::Duration;
 
@@ -18,79 +20,82 @@ use super::{Timestamp, TransactionError};
 use crate::attempts::AttemptLog;
 use crate::error::{Doubt, Error, Reason};
 
-/// Most keys that are committed at once: each of them is looked up when the region applies it.
+/// Maximum number of keys in a one-phase commit. The region looks up each key when it applies the
+/// commit.
 const KEYS_AT_ONCE_MAX: usize = 1_024;
 
-/// Whether a request with so many of a transaction's keys can commit it at once.
+/// Returns whether a request with `keys` of a transaction's `all` keys can commit it in one phase.
 pub(crate) fn is_whole(keys: usize, all: usize) -> bool {
     keys == all && keys <= KEYS_AT_ONCE_MAX
 }
 
-/// Whether a transaction with these keys commits asynchronously. The lock of its primary key lists them all.
+/// Returns whether a transaction with these keys uses async commit. Its primary lock must list them
+/// all.
 pub(crate) fn is_small(keys: &[Bytes]) -> bool {
     keys.len() <= 256 && keys.iter().map(Bytes::len).sum::<usize>() <= 4 << 10
 }
 
-/// Why a store refuses a key.
+/// The reason a store rejected a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Another transaction has locked it.
+    /// Another transaction has locked the key.
     Locked(Lock),
-    /// Another transaction has committed it since this one began.
+    /// Another transaction has committed the key since this one started.
     Conflict(Bytes),
-    /// The transaction is over.
+    /// The transaction was rolled back.
     RolledBack,
-    /// It has a value.
+    /// The key already has a value.
     AlreadyExists(Bytes),
-    /// The commit timestamp is earlier than a reader was told.
+    /// The commit timestamp is below the minimum that a reader has set.
     TooEarly,
     /// The transaction began before the safe point.
     TooOld,
-    /// The transaction waits for one that waits for it.
+    /// Waiting for this key would cause a deadlock.
     Deadlock(Bytes),
-    /// Anything else: for people alone.
+    /// Any other error, as a human-readable message.
     Other(String),
 }
 
-/// What to do next. Each is answered by the method that its description names.
+/// The next action of a commit. Each variant names the method that receives its result.
 #[derive(Clone, Debug, Default)]
 pub enum Step {
-    /// Lock the keys that are not locked yet; [`Commit::on_locked`].
+    /// Lock the keys that are not locked yet, then call [`Commit::on_locked`].
     #[default]
     Lock,
-    /// Have the transactions that hold these locks finished, or wait for them; [`Commit::on_settled`].
+    /// Resolve these locks or wait for them, then call [`Commit::on_settled`].
     Settle(Vec<Lock>),
-    /// Draw a timestamp; [`Commit::on_drawn`].
+    /// Allocate a timestamp, then call [`Commit::on_drawn`].
     Draw,
-    /// Commit the primary key at this time; [`Commit::on_answer`].
+    /// Commit the primary key at this timestamp, then call [`Commit::on_answer`].
     Commit(Timestamp),
-    /// Ask what became of the transaction, and end it if it is open; [`Commit::on_fate`].
+    /// Check the transaction's status and roll it back if it is open, then call
+    /// [`Commit::on_fate`].
     Ask,
-    /// Nothing: it is committed at this time. The other keys follow.
+    /// The transaction is committed at this timestamp. The secondary keys can be committed.
     Committed(Timestamp),
-    /// Nothing: it failed. Unless that is undetermined, its locks can go.
+    /// The transaction failed. Its locks can be removed, unless the error is undetermined.
     Failed(TransactionError),
 }
 
-/// A commit on its way.
+/// The state machine of a commit.
 #[derive(Debug, Default)]
 pub struct Commit {
     step: Step,
-    /// The failure that stands if the transaction turns out not to be committed.
+    /// The error to return if the transaction turns out not to be committed.
     doubt: Option<TransactionError>,
     /// Whether locking the keys may have committed them.
     is_tried_at_once: bool,
-    /// Whether the keys are being locked for the second time, or later.
+    /// Whether locking has been retried.
     is_repeated: bool,
 }
 
 impl Commit {
-    /// What to do now.
+    /// Returns the next action.
     pub fn step(&self) -> Step {
         self.step.clone()
     }
 
-    /// The stores have answered; keys about which nothing is said are locked.
+    /// Handles the stores' responses to locking. Keys without a refusal are locked.
     pub fn on_locked(&mut self, refusals: Vec<Refusal>) {
         let mut locks = Vec::new();
         for refusal in refusals {
@@ -109,23 +114,23 @@ impl Commit {
         };
     }
 
-    /// The keys are about to be locked, by a request that may commit them at once.
+    /// Records that the next lock request may itself commit the transaction.
     pub fn on_tried_at_once(&mut self) {
         self.is_tried_at_once = true;
     }
 
-    /// Locking the keys has committed them.
+    /// Records that locking the keys has committed the transaction.
     pub fn on_committed(&mut self, commit: Timestamp) {
         self.step = Step::Committed(commit);
     }
 
-    /// The locks that were in the way are gone, or may be.
+    /// Retries locking, because the conflicting locks may be gone.
     pub fn on_settled(&mut self) {
         self.is_repeated = true;
         self.step = Step::Lock;
     }
 
-    /// Placement has given out the commit timestamp.
+    /// Handles the commit timestamp that placement allocated.
     pub fn on_drawn(&mut self, timestamp: Timestamp) {
         self.step = match planted(Mutant::SecondariesFirst) {
             false => Step::Commit(timestamp),
@@ -133,17 +138,18 @@ impl Commit {
         };
     }
 
-    /// The store has answered the commit of the primary key.
+    /// Handles the response to the commit of the primary key.
     pub fn on_answer(&mut self, answer: Result<Timestamp, Refusal>) {
         self.step = match answer {
             Ok(commit) => Step::Committed(commit),
             Err(Refusal::TooEarly) => Step::Draw,
-            // There is no lock. Either a reader found it expired, or the store has forgotten.
+            // The lock is gone: a reader found it expired, or the store has discarded the
+            // transaction's records.
             Err(_) => Step::Ask,
         };
     }
 
-    /// The primary key has said what became of the transaction.
+    /// Handles the status reported by the primary key.
     pub fn on_fate(&mut self, fate: Fate) {
         self.step = match fate {
             Fate::Committed(commit) => Step::Committed(commit),
@@ -162,7 +168,7 @@ impl Commit {
         };
     }
 
-    /// A call or a wait of the present step has failed for good.
+    /// Handles the permanent failure of the current step.
     pub fn on_failure(&mut self, error: TransactionError) {
         self.step = match (&self.step, error) {
             // Some keys were never locked, so the transaction is not committed.
@@ -171,7 +177,8 @@ impl Commit {
             {
                 Step::Failed(error.into())
             }
-            // A copy of a request that was refused for a lock may still arrive, after that lock has gone.
+            // A duplicate of a request that a lock rejected may still arrive after that lock is
+            // gone.
             (Step::Lock | Step::Settle(_), error) if self.is_tried_at_once => {
                 self.doubt = Some(error);
                 Step::Ask

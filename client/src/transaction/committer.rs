@@ -1,4 +1,4 @@
-//! Carries out a commit: sends what its steps say.
+//! Executes a commit by sending the requests for its steps.
 
 use std::time::Duration;
 
@@ -13,25 +13,26 @@ use super::writes::Mutation;
 use super::{Timestamp, TransactionError, convert};
 use crate::routing::Point;
 
-/// Time at the end of a commit that is kept for the question what became of it, as a share of the whole.
+/// The last `1 / SHARE_FOR_QUESTION` of a commit's time is reserved for the status check.
 const SHARE_FOR_QUESTION: u32 = 5;
 
 /// A transaction that is being committed.
 #[derive(Debug)]
 pub(crate) struct Committer {
     held: Held,
-    /// When all steps but the question have to be over.
+    /// The deadline of all steps except the status check.
     deadline: Duration,
-    /// All keys.
+    /// All keys of the transaction.
     keys: Vec<Bytes>,
     /// The writes that have no lock yet.
     unlocked: Vec<Mutation>,
-    /// The latest time that a leader has chosen; `None` if the commit is not asynchronous.
+    /// The latest commit timestamp that a leader has chosen; `None` if the commit is not
+    /// asynchronous.
     chosen: Option<Timestamp>,
 }
 
 impl Committer {
-    /// Commits writes; they are sorted by key, and the primary key is among them.
+    /// Commits the mutations, which must be sorted by key and include the primary key.
     pub(crate) async fn run(
         held: Held,
         mutations: Vec<Mutation>,
@@ -86,14 +87,15 @@ impl Committer {
         }
     }
 
-    /// Locks keys, and keeps those that were refused.
+    /// Prewrites the unlocked keys, and keeps the rejected ones for a retry.
     async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
         let unlocked = std::mem::take(&mut self.unlocked);
         if self.chosen.is_some() || is_whole(unlocked.len(), self.keys.len()) {
             commit.on_tried_at_once();
         }
         let certain = self.held.keys.len();
-        // Until the answers are there, any of them may be locked: also if the commit is given up now.
+        // Until the responses arrive, any of these keys may be locked, even if the commit is
+        // cancelled.
         self.held
             .keys
             .extend(unlocked.iter().map(|it| it.key.clone()));
@@ -152,7 +154,7 @@ impl Committer {
                 true => Vec::new(),
                 false => mutations.iter().map(check).collect(),
             },
-            // So that readers can have it commit later than they read, and need not wait.
+            // Lets readers push the commit past their read timestamp instead of waiting.
             min_commit_ts: holder.start.max(*for_update).next().0,
             try_one_pc: is_whole(mutations.len(), self.keys.len()),
             use_async_commit: is_async,

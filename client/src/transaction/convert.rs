@@ -1,4 +1,4 @@
-//! Between what stores say about transactions and the types of the cores.
+//! Conversions between the stores' transaction messages and the core types.
 
 use tinykv_proto::kvrpcpb::{self, write_conflict};
 
@@ -50,7 +50,7 @@ pub(crate) fn refusal(error: kvrpcpb::KeyError) -> Refusal {
     })
 }
 
-/// What a primary key says of its transaction, or why it does not.
+/// Converts the response to a status check into the transaction's status or an error.
 pub(crate) fn fate(status: kvrpcpb::CheckTxnStatusResponse) -> Result<Fate, Refusal> {
     match status.error {
         Some(error) if error.txn_not_found.is_some() => return Ok(Fate::Missing),

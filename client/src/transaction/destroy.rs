@@ -1,4 +1,4 @@
-//! A range of keys is removed at once, without a transaction.
+//! Non-transactional removal of a range of keys.
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
@@ -10,12 +10,13 @@ use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk};
 
 impl TransactionClient {
-    /// Removes the keys of a range with all their history, from `start` up to but not including `end`; empty bounds
-    /// are none. This is no transaction: readers of the past miss the keys, too, and nobody else may use the range
-    /// meanwhile. It takes one call for each region, however many keys there are.
+    /// Removes the keys in `start..end` with all their history. An empty bound means unbounded.
+    /// This is not a transaction: the keys also disappear from older snapshots, and no other client
+    /// may use the range meanwhile. It takes one call per region, regardless of the number of keys.
     ///
     /// # Errors
-    /// The regions before the one that failed stay removed. The error is undetermined if that one may be, too.
+    /// Keys in the regions before the failed one remain removed. The error is undetermined if the
+    /// failed region's keys may have been removed too.
     pub async fn destroy_range(
         &self,
         start: impl Into<Bytes>,
@@ -62,12 +63,12 @@ fn admit_doubt(error: Error) -> Error {
     }
 }
 
-/// How far it has come.
+/// The progress of a range removal.
 #[derive(Debug)]
 struct Destruction {
     walk: Walk,
     context: kvrpcpb::Context,
-    /// What a store refuses.
+    /// A store's error message; empty if there is none.
     error: String,
 }
 

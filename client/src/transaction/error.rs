@@ -1,4 +1,4 @@
-//! How transactions fail.
+//! Errors of transactions.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use thiserror::Error as ThisError;
 use crate::attempts::Millis;
 use crate::error::Error;
 
-/// Why a transaction did not bring a result. Nothing of it was committed, and nothing will be, unless
-/// [`is_undetermined`](TransactionError::is_undetermined) says that this is not known.
+/// The error of a transaction. None of its writes were or will be committed, unless
+/// [`is_undetermined`](TransactionError::is_undetermined) returns true.
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -21,41 +21,41 @@ pub enum TransactionError {
         /// The key.
         key: Bytes,
     },
-    /// Another transaction held the key for as long as this one could wait.
+    /// This transaction timed out waiting for another transaction's lock.
     #[error("another transaction has locked `{}` for {}", key.escape_ascii(), Millis(*age))]
     Locked {
         /// The key.
         key: Bytes,
-        /// How long ago that transaction began.
+        /// The age of the transaction that holds the lock.
         age: Duration,
     },
     /// Transactions waited for each other's locks, and this one was the youngest.
     #[error("deadlock: the transaction that has locked `{}` waits for this one", key.escape_ascii())]
     Deadlock {
-        /// The key that this one waited for.
+        /// The key that this transaction waited for.
         key: Bytes,
     },
-    /// The transaction took so long to commit that another client has ended it.
-    #[error("the transaction was rolled back by another client, which met its locks")]
+    /// The commit took long enough for another client to roll the transaction back.
+    #[error("the transaction was rolled back by another client that found its locks")]
     RolledBack,
-    /// The moment lies before the safe point of garbage collection.
+    /// The timestamp is older than the garbage collection safe point.
     #[error(
-        "the moment is older than the garbage collection safe point; raise `gc_life_ms` or hold it in time"
+        "the timestamp is older than the garbage collection safe point; raise `gc_life_ms` or place a hold earlier"
     )]
     TooOld,
-    /// A key that was inserted has a value.
+    /// An inserted key already has a value.
     #[error("the key `{}` exists already", key.escape_ascii())]
     AlreadyExists {
         /// The key.
         key: Bytes,
     },
-    /// The client was to have the keys of a keyspace that does not exist.
+    /// The configured keyspace does not exist.
     #[error("there is no keyspace `{name}`")]
     NoKeyspace {
         /// The name that was given.
         name: String,
     },
-    /// The program gave the transaction up ([`TransactionError::abort`]).
+    /// The program aborted the transaction ([`TransactionError::abort`]).
     #[error("{0}")]
     Aborted(Arc<dyn StdError + Send + Sync>),
     /// A call failed.
@@ -64,12 +64,12 @@ pub enum TransactionError {
 }
 
 impl TransactionError {
-    /// Gives a transaction up for a reason of the program's: a text or an error.
+    /// Creates an error that aborts a transaction, from the program's own message or error.
     pub fn abort(reason: impl Into<Box<dyn StdError + Send + Sync>>) -> TransactionError {
         TransactionError::Aborted(Arc::from(reason.into()))
     }
 
-    /// Whether the same transaction may succeed if it is run again from its beginning.
+    /// Returns whether the transaction may succeed if it is retried from the start.
     pub fn is_retryable(&self) -> bool {
         matches!(
             self,
@@ -80,7 +80,7 @@ impl TransactionError {
         )
     }
 
-    /// Whether the transaction may have been committed.
+    /// Returns whether the transaction may have been committed.
     pub fn is_undetermined(&self) -> bool {
         matches!(self, TransactionError::Call(error) if error.is_undetermined())
     }

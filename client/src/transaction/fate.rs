@@ -1,7 +1,7 @@
-//! What to do about the lock of another transaction.
+//! Decides how to handle another transaction's lock.
 //!
-//! The primary key of a transaction decides about it, and nothing else does: so it is asked first, and what
-//! stands elsewhere follows it.
+//! Only the primary key determines a transaction's outcome. It is therefore checked first, and the
+//! other locks are resolved to match it.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::Timestamp;
 
-/// How long a transaction that holds locks waits for an older one. Two that wait for each other have one
-/// that is younger than the other; it gives way, and runs again.
+/// Maximum time that a transaction holding locks waits for an older one. If two transactions wait
+/// for each other, the younger one aborts and retries.
 pub(crate) const WAIT_FOR_OLDER: Duration = Duration::from_millis(50);
 
 /// The lock of another transaction.
@@ -20,69 +20,70 @@ pub struct Lock {
     pub(crate) key: Bytes,
     /// The transaction's primary key.
     pub(crate) primary: Bytes,
-    /// When the transaction began: its name.
+    /// The transaction's start timestamp, which identifies it.
     pub(crate) start: Timestamp,
-    /// How long it lives from its start, unless its client prolongs that on the primary key.
+    /// The lock's TTL, measured from `start`. The client may extend it on the primary key.
     pub(crate) ttl_ms: u64,
 }
 
 impl Lock {
-    /// How long ago the transaction began.
+    /// Returns the time since the transaction started.
     pub(crate) fn age(&self, now: Timestamp) -> Duration {
         Duration::from_millis(now.unix_ms().saturating_sub(self.start.unix_ms()))
     }
 
-    /// Whether its client has most likely died.
+    /// Returns whether the TTL has expired, which means that the client has most likely died.
     pub(crate) fn is_expired(&self, now: Timestamp) -> bool {
         self.start.unix_ms().saturating_add(self.ttl_ms) < now.unix_ms()
     }
 }
 
-/// What the primary key says about a transaction.
+/// A transaction's status, as recorded at its primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is committed at this time.
+    /// The transaction is committed at this timestamp.
     Committed(Timestamp),
-    /// It is over and changed nothing.
+    /// The transaction was rolled back and changed nothing.
     RolledBack,
-    /// It is older than what stores remember. What is left of it will not be committed, but parts of it may
-    /// have been.
+    /// The transaction is older than the history that stores retain. Its remaining locks will not
+    /// be committed, but other keys may have been.
     Forgotten,
-    /// It goes on.
+    /// The transaction is in progress.
     Open {
-        /// It will be committed later than the reader reads, if at all.
+        /// Whether the transaction can only commit after the reader's timestamp.
         is_later: bool,
     },
-    /// There is no trace of it: its primary key may yet be locked.
+    /// The transaction has neither a lock nor a record. Its primary key may still be locked later.
     Missing,
 }
 
-/// The transaction that met the lock.
+/// The transaction that encountered a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
-    /// It reads at this time.
+    /// A reader at this timestamp.
     Reader(Timestamp),
-    /// It began at this time and wants to lock the key itself.
+    /// A writer with this start timestamp, which needs to lock the key itself.
     Writer(Timestamp),
 }
 
-/// What to do about a lock.
+/// The way to handle a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Read what was there before.
+    /// Ignore the lock and read the previous value.
     PassOver,
-    /// Read what the lock will leave.
+    /// Read the locked value as committed.
     ReadThrough,
-    /// Commit the key at this time, or take the lock back, and try again.
+    /// Commit the key at this timestamp, or roll it back if `None`; then retry.
     Finish(Option<Timestamp>),
-    /// Ask again a little later.
+    /// Back off and check again.
     Wait,
-    /// Give way.
+    /// Abort in favour of the lock's transaction.
     GiveUp,
 }
 
 impl Asker {
-    /// A transaction that is still open is to commit later than this; zero: that does not matter.
+    /// Returns the timestamp past which an open transaction's commit must be pushed; zero for no
+    /// push.
     pub(crate) fn pushes_beyond(self) -> Timestamp {
         match self {
             Asker::Reader(version) => version,
@@ -90,7 +91,7 @@ impl Asker {
         }
     }
 
-    /// Decides about a lock that was met so long ago.
+    /// Decides how to handle a lock for which the caller has already waited `waited`.
     pub(crate) fn decide(
         self,
         lock: &Lock,
@@ -104,7 +105,7 @@ impl Asker {
             Fate::RolledBack | Fate::Forgotten => None,
         };
         match self {
-            // Its client is about to do so itself, unless it has died.
+            // The lock's client is probably alive and about to resolve the lock itself.
             Asker::Reader(version) if !lock.is_expired(now) => match commit {
                 Some(commit) if commit <= version => Decision::ReadThrough,
                 _ => Decision::PassOver,
@@ -131,7 +132,7 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_000_000 << 18);
     const SHORT: Duration = Duration::ZERO;
 
-    /// A lock of a transaction that began so many milliseconds ago and lives for a second.
+    /// Returns a lock with a TTL of one second, whose transaction started `age_ms` ago.
     fn lock(age_ms: u64) -> Lock {
         Lock {
             key: Bytes::from("key"),

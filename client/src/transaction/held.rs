@@ -1,4 +1,4 @@
-//! The locks that a transaction holds: kept alive while it goes on, and removed after its end.
+//! A transaction's locks: kept alive while it runs, and resolved after it ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use super::fate::{Fate, Lock};
 use super::{Timestamp, TransactionError};
 use crate::routing::Point;
 
-/// How long locks live after their client was heard the last time.
+/// Time for which locks stay valid after the client's last heartbeat.
 const LOCK_LIFE: Duration = Duration::from_secs(5);
 
-/// How often a client is heard while it has locks.
+/// Interval between the heartbeats of a transaction that holds locks.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A transaction as its locks name it.
+/// The identity of a transaction, as recorded in its locks.
 #[derive(Clone, Debug)]
 pub(crate) struct Holder {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) start: Timestamp,
-    /// When it began, on the clock of the driver.
+    /// The start time, on the driver's clock.
     pub(crate) began: Duration,
     pub(crate) primary: Bytes,
 }
 
-/// Its locks. When they are dropped, they follow the primary key in the background; an open transaction is rolled
-/// back.
+/// A transaction's locks. Dropping this resolves them in the background to match the primary key,
+/// and rolls back an open transaction.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) holder: Holder,
@@ -38,9 +38,9 @@ pub(crate) struct Held {
     pub(crate) keys: Vec<Bytes>,
     /// The keys whose pessimistic locks were granted.
     pub(crate) reserved: BTreeSet<Bytes>,
-    /// As of when the last of those was read; zero without any.
+    /// The read timestamp of the last pessimistic lock; zero if there is none.
     pub(crate) for_update: Timestamp,
-    /// When the transaction was committed, once that is known.
+    /// The commit timestamp, once known.
     pub(crate) committed: Option<Timestamp>,
 }
 
@@ -67,7 +67,7 @@ impl Drop for Held {
 }
 
 impl Holder {
-    /// How long a lock that is taken now lives from the transaction's start.
+    /// Returns the TTL for a lock taken now, in milliseconds from the transaction's start.
     pub(crate) fn life_ms(&self) -> u64 {
         let age = self.cluster.driver.clock.now().saturating_sub(self.began);
         u64::try_from((age + LOCK_LIFE).as_millis()).unwrap_or(u64::MAX)
@@ -86,7 +86,7 @@ impl Holder {
         }
     }
 
-    /// Keeps the locks alive; never ends.
+    /// Sends heartbeats to keep the locks alive. Never returns.
     pub(crate) async fn heartbeats(self) {
         let driver = &self.cluster.driver;
         loop {
@@ -101,12 +101,12 @@ impl Holder {
                 Point::At(self.primary.clone()),
                 driver.clock.now() + LOCK_LIFE,
             );
-            // If the lock is lost, the commit finds out.
+            // The commit detects a lost lock.
             let _ = Box::pin(driver.call(point, deadline, request)).await;
         }
     }
 
-    /// Asks the primary key what became of the transaction, and ends it if it is open.
+    /// Checks the transaction's status at its primary key, and rolls it back if it is open.
     pub(crate) async fn ask(&self, deadline: Duration) -> Result<Fate, TransactionError> {
         let own = Lock {
             key: self.primary.clone(),
@@ -120,7 +120,8 @@ impl Holder {
             .await
     }
 
-    /// After a failure here, the clients that meet the locks resolve them.
+    /// Commits or rolls back the locks. If this fails, clients that encounter the locks resolve
+    /// them.
     async fn end(self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
         let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
         keys.sort();

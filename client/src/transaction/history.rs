@@ -1,4 +1,4 @@
-//! How far back keys can be read, and holds that keep it so.
+//! The garbage collection safe point, and holds that keep it from advancing.
 
 use std::time::Duration;
 
@@ -11,32 +11,32 @@ use crate::error::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct History {
-    /// Snapshots from this moment on can be read.
+    /// The earliest timestamp at which snapshots can be read.
     pub safe_point: Timestamp,
-    /// Stores may have removed the versions that were replaced before this moment.
+    /// Stores may have removed the versions that were replaced before this timestamp.
     pub cleared: Timestamp,
     /// The holds, by name.
     pub holds: Vec<Hold>,
 }
 
-/// Keeps the safe point from passing a moment.
+/// A hold that keeps the safe point from passing a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hold {
-    /// Its name.
+    /// The hold's name.
     pub name: String,
-    /// The moment.
+    /// The timestamp that stays readable.
     pub at: Timestamp,
-    /// Time until it ends by itself.
+    /// Time until the hold expires.
     pub left: Duration,
 }
 
 impl TransactionClient {
-    /// Keeps the snapshot of a moment readable for some time, for a backup for example. A hold of the same name is
-    /// replaced.
+    /// Keeps the snapshot at `at` readable for `time`, for example during a backup. Replaces any
+    /// hold with the same name.
     ///
     /// # Errors
-    /// [`TransactionError::TooOld`] if the safe point has passed the moment.
+    /// Returns [`TransactionError::TooOld`] if the safe point has already passed `at`.
     pub async fn hold(
         &self,
         name: &str,
@@ -50,13 +50,13 @@ impl TransactionClient {
         }
     }
 
-    /// Ends a hold before its time; a missing one is fine.
+    /// Releases a hold before it expires. Succeeds even if the hold does not exist.
     pub async fn release(&self, name: &str) -> Result<(), TransactionError> {
         self.update_hold(name, Timestamp::ZERO, 0).await?;
         Ok(())
     }
 
-    /// How far back keys can be read.
+    /// Returns the safe point and the active holds.
     pub async fn history(&self) -> Result<History, TransactionError> {
         let (cluster, request) = (&self.cluster, pdpb::GetGcSafePointRequest::default());
         let answer = cluster
@@ -75,7 +75,7 @@ impl TransactionClient {
         })
     }
 
-    /// Returns the earliest moment that stays readable.
+    /// Sets or releases a hold, and returns the earliest timestamp that stays readable.
     async fn update_hold(&self, name: &str, at: Timestamp, ttl: i64) -> Result<Timestamp, Error> {
         if name == "gc_worker" || !(1..=256).contains(&name.len()) {
             return Err(Error::bad_request(

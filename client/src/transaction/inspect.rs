@@ -1,4 +1,4 @@
-//! Lists for operators the locks that transactions hold, and those that dead clients have left.
+//! Lets administrators list and resolve the locks of running transactions and dead clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::range::Visit;
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
 
-/// Locks read at a time.
+/// Maximum number of locks per page.
 const PAGE_LOCKS: u32 = 1_024;
 
 /// A lock that a transaction holds on a key.
@@ -22,13 +22,13 @@ const PAGE_LOCKS: u32 = 1_024;
 pub struct HeldLock {
     /// The key.
     pub key: Bytes,
-    /// The key that decides about the transaction.
+    /// The primary key, which determines the transaction's outcome.
     pub primary: Bytes,
-    /// When the transaction began.
+    /// The transaction's start timestamp.
     pub start: Timestamp,
-    /// How long ago that was.
+    /// Time since the transaction started.
     pub age: Duration,
-    /// How long its locks live from its beginning, as this one says.
+    /// The TTL recorded in this lock, measured from the transaction's start.
     pub life: Duration,
     /// The state of the transaction.
     pub state: TransactionState,
@@ -38,19 +38,19 @@ pub struct HeldLock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionState {
-    /// It is open, or its client has died.
+    /// The transaction is in progress, or its client has died.
     Open,
-    /// It is committed; the lock is about to go.
+    /// The transaction is committed; the lock is about to be resolved.
     Committed(Timestamp),
-    /// It is over and changed nothing.
+    /// The transaction was rolled back and changed nothing.
     RolledBack,
-    /// Its primary key knows nothing of it.
+    /// The primary key has no record of the transaction.
     Unknown,
 }
 
 impl TransactionClient {
-    /// The locks of transactions that began at least so long ago, in key order, and not more than `max`.
-    /// Looking at them changes nothing.
+    /// Returns up to `max` locks of transactions that started at least `older_than` ago, in key
+    /// order. This call changes nothing.
     pub async fn locks(
         &self,
         older_than: Duration,
@@ -66,7 +66,7 @@ impl TransactionClient {
                 let state = match states.get(&lock.start) {
                     Some(state) => *state,
                     None => {
-                        // At time zero no life is over, so that nothing is ended by the question.
+                        // No TTL has expired at timestamp zero, so the check rolls nothing back.
                         let (nobody, never) = (Timestamp::ZERO, Timestamp::ZERO);
                         let fate = cluster.fate(&lock, nobody, never, false, cluster.deadline());
                         let state = TransactionState::from(fate.await?);
@@ -88,8 +88,9 @@ impl TransactionClient {
         Ok(held)
     }
 
-    /// Ends the transactions of dead clients that began at least so long ago, and carries out what was decided
-    /// about others. Returns how many locks went. Transactions that are alive go on.
+    /// Resolves the locks of transactions that started at least `older_than` ago, and returns the
+    /// number of resolved locks. Transactions of dead clients are rolled back, decided ones are
+    /// completed, and live ones are left running.
     pub async fn resolve_locks(&self, older_than: Duration) -> Result<u64, TransactionError> {
         let cluster = &*self.cluster;
         let now = cluster.now(cluster.deadline()).await?;
@@ -115,8 +116,9 @@ impl TransactionClient {
         Ok(resolved)
     }
 
-    /// Waits for what goes on after calls have returned: further keys are committed, locks are taken back. A
-    /// program may also end without that; others then do it as they meet the locks.
+    /// Waits for background work, such as committing secondary keys and rolling back locks. A
+    /// program may exit without calling this; other clients then resolve the locks when they
+    /// encounter them.
     pub async fn settle(&self) {
         self.cluster.settle().await;
     }
@@ -133,11 +135,11 @@ impl From<Fate> for TransactionState {
     }
 }
 
-/// The locks of all keys of a client, page by page.
+/// A paged scan of the locks in a client's keyspace.
 #[derive(Debug)]
 struct Pages {
     walk: Walk,
-    /// Transactions that began later are left out.
+    /// Transactions that started after this timestamp are omitted.
     version: Timestamp,
     context: kvrpcpb::Context,
     answer: kvrpcpb::ScanLockResponse,

@@ -1,4 +1,4 @@
-//! Has other transactions finished whose locks are in the way, or waits for them.
+//! Resolves or waits for the conflicting locks of other transactions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use super::{Timestamp, TransactionError};
 use crate::retry::Backoff;
 use crate::routing::Point;
 
-/// A call that meets locks, and what it has found out about them.
+/// The state of lock resolution for one call.
 #[derive(Debug)]
 pub(crate) struct LockResolver {
     asker: Asker,
-    /// When the call has to be over.
+    /// The call's deadline.
     pub(crate) deadline: Duration,
-    /// Transactions whose locks are passed over.
+    /// Transactions whose locks can be ignored.
     passed: Vec<u64>,
-    /// Transactions whose locks are read as what they will leave.
+    /// Transactions whose locked values are read as committed.
     committed: Vec<u64>,
     backoff: Backoff,
-    /// When a lock was first met.
+    /// The time at which the call first encountered a lock.
     since: Option<Duration>,
 }
 
@@ -42,7 +42,7 @@ impl LockResolver {
         }
     }
 
-    /// What a reader's request has to say about the locks that it met.
+    /// Returns a read request's context, including the known outcomes of encountered locks.
     pub(crate) fn context(&self, cluster: &Cluster) -> kvrpcpb::Context {
         kvrpcpb::Context {
             resolved_locks: self.passed.clone(),
@@ -51,10 +51,11 @@ impl LockResolver {
         }
     }
 
-    /// Sees to locks that were met. After that the request is worth another attempt.
+    /// Resolves or waits for the given locks, after which the request can be retried.
     ///
     /// # Errors
-    /// [`TransactionError::Locked`] if one of them stays in the way, or a failed call.
+    /// Returns [`TransactionError::Locked`] if a lock still blocks the request when waiting must
+    /// end, or the error of a failed call.
     pub(crate) async fn settle(
         &mut self,
         cluster: &Cluster,
@@ -111,7 +112,8 @@ fn locked(lock: &Lock, now: Timestamp) -> TransactionError {
 }
 
 impl Cluster {
-    /// Asks the primary key of a transaction what became of it. One whose life is over by `now` is ended.
+    /// Checks a transaction's status at its primary key. Rolls it back if its TTL has expired by
+    /// `now`.
     pub(crate) async fn fate(
         &self,
         lock: &Lock,
@@ -134,7 +136,7 @@ impl Cluster {
         Ok(convert::fate(status)?)
     }
 
-    /// Does to some keys what the primary key of their transaction has decided.
+    /// Commits or rolls back some keys of a transaction, as its primary key has decided.
     pub(crate) async fn finish(
         &self,
         start: Timestamp,
@@ -159,10 +161,10 @@ impl Cluster {
     }
 }
 
-/// The locks among what stores say against a request.
+/// Extracts the locks from the key errors of a response.
 ///
 /// # Errors
-/// Anything else that they say.
+/// Returns the first key error that is not a lock.
 pub(crate) fn only_locks(
     errors: impl IntoIterator<Item = kvrpcpb::KeyError>,
 ) -> Result<Vec<Lock>, TransactionError> {

@@ -1,16 +1,16 @@
 //! Transactions over all keys, with snapshot isolation.
 //!
-//! The protocol is Percolator's, as TiKV's clients speak it. The cores decide and do no I/O: [`writes`] merges
-//! what a transaction has written into what it reads, [`commit`] has the steps of a commit, and [`fate`] what
-//! to do about the lock of another transaction. The rest sends what they say, by the calls, routes and retries
-//! that raw keys have, too.
+//! The protocol is Percolator, as TiKV's clients implement it. The cores make the decisions and do
+//! no I/O: [`writes`] merges a transaction's own writes into its reads, [`commit`] defines the
+//! steps of a commit, and [`fate`] decides how to handle another transaction's lock. The other
+//! modules send the resulting requests, with the same calls, routes and retries as raw keys.
 //!
-//! * [`timestamps`]: drawn from placement, many callers at a time.
-//! * [`cluster`]: what all transactions of a client share.
-//! * [`lock_resolver`]: has other transactions finished, or waits for them.
-//! * [`committer`]: carries out a commit.
-//! * [`held`], [`pessimistic`]: the locks of a transaction, and those that it takes before its commit.
-//! * [`TransactionClient`], [`Transaction`], [`Snapshot`]: what programs use.
+//! * [`timestamps`]: allocates timestamps from placement, in batches.
+//! * [`cluster`]: the state shared by all transactions of a client.
+//! * [`lock_resolver`]: resolves or waits for other transactions' locks.
+//! * [`committer`]: executes a commit.
+//! * [`held`], [`pessimistic`]: a transaction's locks, and those that it takes before its commit.
+//! * [`TransactionClient`], [`Transaction`], [`Snapshot`]: the public API.
 
 mod error;
 mod timestamp;
@@ -53,14 +53,14 @@ pub use scan::TransactionScan;
 pub use snapshot::Snapshot;
 pub use timestamp::Timestamp;
 
-/// What can be set for a client of transactions. The defaults are good for most.
+/// Options of a transaction client. The defaults suit most programs.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TransactionOptions {
-    /// How long a call may take with all its look-ups, attempts and waits; for
-    /// [`TransactionClient::transaction`], how long after its beginning it is still run again.
+    /// The time limit of a call, including all lookups, attempts and waits. For
+    /// [`TransactionClient::transaction`], it limits the period in which retries may start.
     pub deadline: Duration,
-    /// The keyspace in which the keys lie. Without one they lie beside all keyspaces.
+    /// The keyspace that contains the keys. With `None`, keys have no keyspace prefix.
     pub keyspace: Option<String>,
     /// TLS and an identity.
     pub credentials: Credentials,
@@ -77,12 +77,12 @@ impl Default for TransactionOptions {
 }
 
 impl TransactionOptions {
-    /// The same with another deadline.
+    /// Sets the deadline.
     pub fn deadline(self, deadline: Duration) -> TransactionOptions {
         TransactionOptions { deadline, ..self }
     }
 
-    /// The same with TLS and an identity.
+    /// Sets the TLS configuration and the identity.
     pub fn credentials(self, credentials: Credentials) -> TransactionOptions {
         TransactionOptions {
             credentials,
@@ -90,31 +90,31 @@ impl TransactionOptions {
         }
     }
 
-    /// The same for the keys of a keyspace; `DEFAULT` always exists.
+    /// Sets the keyspace. `DEFAULT` always exists.
     pub fn keyspace(self, name: impl Into<String>) -> TransactionOptions {
         let keyspace = Some(name.into());
         TransactionOptions { keyspace, ..self }
     }
 }
 
-/// A client for transactions: any number of keys, wherever they lie, are read as of one moment and written
-/// together.
+/// A client for transactions. A transaction reads any number of keys from one snapshot and writes
+/// them atomically, across all regions.
 ///
-/// A program needs one. Cloning it is cheap, and clones share connections and routes. It belongs to the
-/// runtime in which it was made. Its keys are not those of [`RawClient`](crate::RawClient): neither sees what
-/// the other writes.
+/// One client per program is enough. Cloning is cheap, and clones share connections and routes. The
+/// client belongs to the runtime in which it was created. Its keys are separate from those of
+/// [`RawClient`](crate::RawClient): neither sees the other's writes.
 ///
-/// Transactions are isolated as snapshots. Of two that write the same key at the same time one fails. Two that
-/// only read what the other one writes are both committed.
+/// Transactions use snapshot isolation. If two concurrent transactions write the same key, one
+/// fails. If each only reads what the other writes, both commit (write skew).
 #[derive(Clone, Debug)]
 pub struct TransactionClient {
     cluster: Arc<Cluster>,
 }
 
 impl TransactionClient {
-    /// A client of the cluster whose placement driver has these members, `host:port` each
-    /// ([`PlacementAddresses`](crate::PlacementAddresses) checks them before); some of them are
-    /// enough. Fails if none answers before the deadline.
+    /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
+    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance. Fails if no
+    /// member responds before the deadline.
     pub async fn connect(
         placements: &[String],
         options: TransactionOptions,
@@ -123,9 +123,9 @@ impl TransactionClient {
         Ok(TransactionClient { cluster })
     }
 
-    /// Runs a transaction and commits it. After a conflict with another one it is run again from its
-    /// beginning, so `body` should do nothing but read and write by its transaction. It is never run again if
-    /// it may have been committed.
+    /// Runs `body` in a transaction and commits it. After a conflict, `body` is run again in a new
+    /// transaction, so it should have no other side effects. A transaction that may have been
+    /// committed is never retried.
     ///
     /// ```no_run
     /// # async fn example(client: tinykv_client::TransactionClient) -> Result<(), tinykv_client::TransactionError> {
@@ -141,7 +141,8 @@ impl TransactionClient {
     /// ```
     ///
     /// # Errors
-    /// What `body` returns, or how the commit failed; a conflict only if it lasts until the deadline.
+    /// Returns the error of `body` or of the commit. A conflict is returned only if it persists
+    /// until the deadline.
     pub async fn transaction<T, F>(
         &self,
         body: impl FnMut(Transaction) -> F,
@@ -152,7 +153,8 @@ impl TransactionClient {
         self.run(Mode::Optimistic, body).await
     }
 
-    /// The same with a [pessimistic](TransactionClient::begin_pessimistic) transaction.
+    /// Like `transaction`, but runs a [pessimistic](TransactionClient::begin_pessimistic)
+    /// transaction.
     pub async fn pessimistic_transaction<T, F>(
         &self,
         body: impl FnMut(Transaction) -> F,
@@ -195,8 +197,9 @@ impl TransactionClient {
         self.open(Mode::Optimistic).await
     }
 
-    /// Begins a transaction whose [`Transaction::get_for_update`] locks a key at once: transactions that want the
-    /// same key take turns instead of running again. The locks are kept alive for [`TransactionOptions::deadline`].
+    /// Begins a pessimistic transaction, whose [`Transaction::get_for_update`] locks a key
+    /// immediately. Transactions that need the same key then wait for each other instead of
+    /// retrying. The locks are kept alive for [`TransactionOptions::deadline`].
     pub async fn begin_pessimistic(&self) -> Result<Transaction, TransactionError> {
         self.open(Mode::Pessimistic).await
     }
@@ -206,31 +209,32 @@ impl TransactionClient {
         Ok(Transaction::new(self.snapshot().await?, began, mode))
     }
 
-    /// The newest value of a key, if it has one. It takes one call, where a snapshot takes two.
+    /// Returns the newest value of a key, or `None` if the key does not exist. This takes one call,
+    /// whereas reading from a new snapshot takes two.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let newest = Snapshot::new(self.cluster.clone(), Timestamp::MAX);
         newest.get(key).await
     }
 
-    /// All keys as they are now.
+    /// Returns a snapshot of all keys at the current time.
     pub async fn snapshot(&self) -> Result<Snapshot, TransactionError> {
         let now = self.now().await?;
         Ok(Snapshot::new(self.cluster.clone(), now))
     }
 
-    /// All keys as they were at a moment, such as that of a commit.
+    /// Returns a snapshot of all keys at a timestamp, such as that of a commit.
     pub async fn snapshot_at(&self, at: Timestamp) -> Result<Snapshot, TransactionError> {
         self.cluster.pass(at, self.cluster.deadline()).await?;
         Ok(Snapshot::new(self.cluster.clone(), at))
     }
 
-    /// All keys as they were so long ago.
+    /// Returns a snapshot of all keys as they were `ago` before now.
     pub async fn snapshot_ago(&self, ago: Duration) -> Result<Snapshot, TransactionError> {
         let now = self.now().await?;
         Ok(Snapshot::new(self.cluster.clone(), now.before(ago)))
     }
 
-    /// The present in the order of all transactions: later than everything that was committed before.
+    /// Returns a new timestamp, later than that of every earlier commit.
     pub async fn now(&self) -> Result<Timestamp, TransactionError> {
         Ok(self.cluster.now(self.cluster.deadline()).await?)
     }

@@ -16,11 +16,12 @@ use super::{Timestamp, TransactionError};
 use crate::error::Error;
 use crate::range::Scan;
 
-/// A transaction: it reads as of the moment when it began, and its writes take effect together when it is
-/// committed, or not at all.
+/// A transaction. It reads from a snapshot at its start timestamp, and its writes take effect
+/// atomically when it commits.
 ///
-/// Its writes are kept here until then, and its own reads see them. It may be dropped at any time: its locks
-/// are released in the background, and a commit that is given up is undone unless it was decided already.
+/// Writes are buffered in the client until the commit, and the transaction's own reads see them. It
+/// may be dropped at any time: its locks are released in the background, and a cancelled commit is
+/// rolled back unless it was already decided.
 #[derive(Debug)]
 pub struct Transaction {
     open: Arc<Open>,
@@ -29,21 +30,21 @@ pub struct Transaction {
 #[derive(Debug)]
 struct Open {
     snapshot: Snapshot,
-    /// When it began, on the clock of the driver.
+    /// The start time, on the driver's clock.
     began: Duration,
-    /// None once the transaction has ended.
+    /// `None` once the transaction has ended.
     writes: Mutex<Option<Writes>>,
     mode: Mode,
-    /// None before the first pessimistic lock. Held while one is asked for.
+    /// `None` before the first pessimistic lock. The mutex is held while a lock is being requested.
     reservations: tokio::sync::Mutex<Option<Box<Reservations>>>,
 }
 
-/// When a key that is read for an update is locked.
+/// The point at which a key that is read for update is locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// By the commit.
+    /// During the commit.
     Optimistic,
-    /// At once.
+    /// During the read.
     Pessimistic,
 }
 
@@ -60,18 +61,18 @@ impl Transaction {
         }
     }
 
-    /// The same transaction, for a closure that has to own it.
+    /// Returns another handle to the same transaction, for a closure that has to own it.
     pub(crate) fn share(&self) -> Transaction {
         let open = self.open.clone();
         Transaction { open }
     }
 
-    /// The moment as of which it reads.
+    /// Returns the start timestamp, at which the transaction reads.
     pub fn timestamp(&self) -> Timestamp {
         self.open.snapshot.timestamp()
     }
 
-    /// The value of a key, if it has one.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
         match self.written(&key) {
@@ -80,11 +81,12 @@ impl Transaction {
         }
     }
 
-    /// The value of a key that no other transaction may change before this one is committed. That prevents write
-    /// skew.
+    /// Returns the value of a key, and ensures that this transaction commits only if no other
+    /// changes the key first. This prevents write skew.
     ///
-    /// A pessimistic transaction waits until it can lock the key, and from then on sees its newest value. Any other
-    /// one reads as [`get`](Transaction::get) does, and its commit fails if the key has changed.
+    /// A pessimistic transaction waits until it can lock the key, and then sees its newest value.
+    /// An optimistic one reads as [`get`](Transaction::get) does, and its commit fails if the key
+    /// has changed.
     pub async fn get_for_update(
         &self,
         key: impl Into<Bytes>,
@@ -110,7 +112,8 @@ impl Transaction {
         Ok(value)
     }
 
-    /// [`get_for_update`](Transaction::get_for_update) of several keys, in key order, without their values.
+    /// Calls [`get_for_update`](Transaction::get_for_update) on several keys in key order, and
+    /// discards their values.
     pub async fn lock(&self, mut keys: Vec<Bytes>) -> Result<(), TransactionError> {
         keys.sort();
         for key in keys {
@@ -119,7 +122,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The keys that have values, with these, in key order.
+    /// Returns the keys that exist and their values, in key order.
     pub async fn batch_get(
         &self,
         keys: Vec<Bytes>,
@@ -138,7 +141,7 @@ impl Transaction {
         Ok(found)
     }
 
-    /// Begins a scan. It sees what the transaction has written up to now; nothing is read before
+    /// Starts a scan that includes the transaction's writes so far. Nothing is read before
     /// [`TransactionScan::next`].
     pub fn scan(&self, scan: Scan) -> TransactionScan {
         let writes = self.open.writes.lock();
@@ -146,34 +149,34 @@ impl Transaction {
         TransactionScan::new(snapshot, scan, writes.as_ref())
     }
 
-    /// Stores a value. A key or value that is too long is told by the commit.
+    /// Stores a value. If the key or the value is too long, the commit fails.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.write(|writes| writes.put(key.into(), value.into()));
     }
 
-    /// Stores the value of a new key. If the key has one, the commit fails with
+    /// Stores the value of a new key. If the key already exists, the commit fails with
     /// [`TransactionError::AlreadyExists`].
     pub fn insert(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.write(|writes| writes.insert(key.into(), value.into()));
     }
 
-    /// Removes a key; a missing one is fine.
+    /// Removes a key. A missing key is not an error.
     pub fn delete(&self, key: impl Into<Bytes>) {
         self.write(|writes| writes.delete(key.into()));
     }
 
-    /// Makes all writes take effect, and returns when they did. Without writes that is when the transaction
-    /// began.
+    /// Commits all writes and returns the commit timestamp. A transaction without writes returns
+    /// its start timestamp.
     ///
     /// # Errors
-    /// [`TransactionError::WriteConflict`] if another transaction has written one of the keys since this one
-    /// began, and others.
+    /// Among other errors, returns [`TransactionError::WriteConflict`] if another transaction has
+    /// written one of the keys since this one started.
     pub async fn commit(self) -> Result<Timestamp, TransactionError> {
         let committed = self.finish().await?;
         committed.ok_or_else(|| Error::bad_request("the transaction has ended already").into())
     }
 
-    /// Gives the transaction up, as dropping it does.
+    /// Rolls the transaction back. Dropping it has the same effect.
     pub fn rollback(self) {
         *self.open.writes.lock() = None;
     }
@@ -196,7 +199,7 @@ impl Transaction {
             (Some(reservations), _) => reservations.finish().map_err(own)?,
             (None, Some(primary)) => Held::new(self.holder(primary)),
         };
-        // Boxed, so that each caller above does not copy its state.
+        // Boxed, so that the callers' futures do not each copy its state.
         Box::pin(Committer::run(held, mutations))
             .await
             .map(Some)
@@ -212,12 +215,12 @@ impl Transaction {
         }
     }
 
-    /// What the transaction has made of a key.
+    /// Returns the transaction's buffered value for a key, or `None` if it has not written the key.
     fn written(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.open.writes.lock().as_ref()?.get(key)
     }
 
-    /// Writes after the end are lost.
+    /// Buffers a write. Writes after the end of the transaction are discarded.
     fn write(&self, write: impl FnOnce(&mut Writes)) {
         if let Some(writes) = &mut *self.open.writes.lock() {
             write(writes);

@@ -16,7 +16,8 @@ use crate::routing::Point;
 #[derive(Debug)]
 pub(crate) struct Reservations {
     held: Held,
-    /// Ends with the client's deadline, so that a transaction which never ends loses its locks.
+    /// Heartbeats stop at the client's deadline, so that a transaction that never ends loses its
+    /// locks.
     _heartbeats: JoinSet<()>,
 }
 
@@ -48,7 +49,7 @@ impl Reservations {
         } = &mut self.held;
         let (holder, cluster) = (&*holder, &holder.cluster);
         let deadline = cluster.deadline();
-        // It gives way to no other transaction: the stores find deadlocks.
+        // Never abort in favour of an older transaction: the stores detect deadlocks.
         let mut resolver = LockResolver::new(cluster, Asker::Writer(Timestamp::ZERO), deadline);
         let mut as_of = holder.start.max(*for_update);
         if !reserved.contains(&key) {
@@ -86,10 +87,10 @@ impl Reservations {
         }
     }
 
-    /// The locks, for the commit.
+    /// Returns the locks for the commit.
     ///
     /// # Errors
-    /// A lock was asked for and not granted; the others are released.
+    /// Fails if a requested lock was not granted. The other locks are then released.
     pub(crate) fn finish(self) -> Result<Held, TransactionError> {
         match self
             .held

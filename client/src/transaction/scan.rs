@@ -10,17 +10,17 @@ use crate::range::{PAGE_BYTES, PAGE_PAIRS, Scan, Visit, check_bound};
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
 
-/// Pairs of the first page at most: how long the values are is not known yet.
+/// Maximum number of pairs in the first page, when the size of the values is still unknown.
 const FIRST_PAGE_PAIRS: u32 = 128;
 
-/// Pairs of a range in the order of the scan, all of them as of one moment. In a transaction, its own writes
-/// up to the beginning of the scan are seen.
+/// A stream of the pairs in a range, in scan order, all from one snapshot. In a transaction, it
+/// includes the writes made before the scan started.
 #[derive(Debug)]
 pub struct TransactionScan {
     snapshot: Snapshot,
     merged: Merged,
     pages: Pages,
-    /// A bound that no key can have; told by the first `next`.
+    /// The error for an invalid bound, returned by the first `next`.
     refused: Option<TransactionError>,
 }
 
@@ -49,7 +49,8 @@ impl TransactionScan {
         }
     }
 
-    /// The next pair; `None` at the end. After an error the scan can go on where it was.
+    /// Returns the next pair, or `None` at the end. After an error, the scan can resume from the
+    /// same position.
     pub async fn next(&mut self) -> Result<Option<(Bytes, Bytes)>, TransactionError> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
@@ -63,7 +64,7 @@ impl TransactionScan {
         }
     }
 
-    /// All that is left, as one list.
+    /// Collects all remaining pairs.
     pub async fn collect(mut self) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
         let mut pairs = Vec::new();
         while let Some(pair) = self.next().await? {
@@ -105,18 +106,18 @@ impl TransactionScan {
     }
 }
 
-/// The pages of a scan. One with errors is to be read again.
+/// The pages of a scan. A page with errors must be read again.
 #[derive(Debug)]
 struct Pages {
     walk: Walk,
     direction: Direction,
     keys_only: bool,
     version: Timestamp,
-    /// Pairs that a page may have, as long as they were so far.
+    /// Maximum number of pairs per page, based on the size of the pairs read so far.
     pairs_max: u32,
     /// Pairs that the scan still needs.
     wanted: u32,
-    /// What is known about locks.
+    /// The request context, including the known outcomes of locks.
     context: kvrpcpb::Context,
     /// The last page.
     answer: kvrpcpb::ScanResponse,

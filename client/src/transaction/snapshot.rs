@@ -1,4 +1,4 @@
-//! Reads as of one moment.
+//! Reads at a fixed timestamp.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::batch::sort_and_deduplicate;
 use crate::range::Scan;
 use crate::routing::Point;
 
-/// All keys as they were at one moment. It sees every transaction that was committed up to then, and none
-/// of those that were committed later.
+/// A consistent view of all keys at one timestamp. It sees exactly the transactions that were
+/// committed up to that timestamp.
 ///
-/// It costs nothing to keep, and may be cloned.
+/// A snapshot costs nothing to keep, and may be cloned.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     cluster: Arc<Cluster>,
@@ -34,12 +34,12 @@ impl Snapshot {
         &self.cluster
     }
 
-    /// The moment.
+    /// Returns the snapshot's timestamp.
     pub fn timestamp(&self) -> Timestamp {
         self.version
     }
 
-    /// The value of a key, if it has one.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
         check_key(&key).map_err(crate::Error::from)?;
@@ -62,7 +62,7 @@ impl Snapshot {
         }
     }
 
-    /// The keys that have values, with these, in key order.
+    /// Returns the keys that exist and their values, in key order.
     pub async fn batch_get(
         &self,
         keys: Vec<Bytes>,
@@ -110,18 +110,18 @@ impl Snapshot {
             .collect())
     }
 
-    /// Begins a scan. Nothing is read before [`TransactionScan::next`].
+    /// Starts a scan. Nothing is read before [`TransactionScan::next`].
     pub fn scan(&self, scan: Scan) -> TransactionScan {
         TransactionScan::new(self.clone(), scan, None)
     }
 
-    /// A read that begins now.
+    /// Creates the lock resolver for a read that starts now.
     pub(crate) fn resolver(&self) -> LockResolver {
         let asker = Asker::Reader(self.version);
         LockResolver::new(&self.cluster, asker, self.cluster.deadline())
     }
 
-    /// Sees to the locks that a read has met.
+    /// Resolves or waits for the locks that a read encountered.
     pub(crate) async fn settle(
         &self,
         resolver: &mut LockResolver,

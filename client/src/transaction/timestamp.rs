@@ -1,41 +1,42 @@
-//! Moments in the order of all transactions.
+//! Timestamps, which order all transactions.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Bits of the counter that tells apart what was drawn within a millisecond.
+/// Width of the counter that distinguishes timestamps within a millisecond, in bits.
 const COUNTER_BITS: u32 = 18;
 
-/// A moment in the order of all transactions. Placement draws timestamps, each later than all before.
+/// A point in the order of all transactions. Placement allocates strictly increasing timestamps.
 ///
-/// The number is TiKV's: milliseconds since the Unix epoch, shifted by 18 bits, and a counter.
+/// The format is TiKV's: milliseconds since the Unix epoch, shifted left by 18 bits, plus a
+/// counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// None was drawn; no transaction begins or ends then.
+    /// The absence of a timestamp. No transaction starts or commits at zero.
     pub(crate) const ZERO: Timestamp = Timestamp(0);
 
     /// Readers at this time see the newest value.
     pub(crate) const MAX: Timestamp = Timestamp(u64::MAX);
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     pub fn unix_ms(self) -> u64 {
         self.0 >> COUNTER_BITS
     }
 
-    /// The moment so long before this one, rounded down to a millisecond.
+    /// Returns the timestamp `ago` before this one, rounded down to a millisecond.
     pub fn before(self, ago: Duration) -> Timestamp {
         let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         Timestamp(self.unix_ms().saturating_sub(ago_ms) << COUNTER_BITS)
     }
 
-    /// The least later one.
+    /// Returns the smallest timestamp after this one.
     pub(crate) fn next(self) -> Timestamp {
         Timestamp(self.0.saturating_add(1))
     }
 
-    /// The timestamp of a millisecond and a counter.
+    /// Builds a timestamp from its millisecond and its counter.
     pub(crate) fn from_parts(unix_ms: u64, counter: u64) -> Timestamp {
         Timestamp((unix_ms << COUNTER_BITS) | counter)
     }

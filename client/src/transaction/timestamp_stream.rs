@@ -13,7 +13,7 @@ use crate::placement::Link;
 /// An unused stream ends after this time, so that it does not keep a placement member from stopping.
 const IDLE_MAX: Duration = Duration::from_millis(500);
 
-/// An open stream on which no request is under way.
+/// An open stream with no request in flight.
 #[derive(Debug)]
 pub(super) struct TimestampStream {
     requests: mpsc::Sender<TsoRequest>,
@@ -21,8 +21,8 @@ pub(super) struct TimestampStream {
 }
 
 impl TimestampStream {
-    /// One attempt, on the stream that was kept or on a new one. The stream comes back only with its answer, so
-    /// no request can get the answer to an earlier one.
+    /// Makes one attempt, on the kept stream or on a new one. The stream is returned only together
+    /// with its response, so a request can never receive the response to an earlier one.
     pub(super) async fn ask(
         kept: Option<TimestampStream>,
         link: &Link,

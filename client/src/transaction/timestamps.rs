@@ -1,7 +1,7 @@
-//! Draws timestamps for all tasks of a client.
+//! Allocates timestamps for all tasks of a client.
 //!
-//! One request is under way at a time. It serves the callers that came before it was sent, and no later
-//! ones: what one of those has seen may be newer than the timestamps that it brings.
+//! At most one request is in flight. It serves only the callers that arrived before it was sent,
+//! because a later caller may have seen data that is newer than the request's timestamps.
 
 use std::time::Duration;
 
@@ -16,26 +16,26 @@ use super::timestamp_stream::TimestampStream;
 use crate::error::{Error, Reason};
 use crate::shell::Driver;
 
-/// Callers that one request serves, at most.
+/// Maximum number of callers served by one request.
 const TOGETHER_MAX: usize = 4_096;
 
-/// How often a request waits for more callers, while they keep coming.
+/// Maximum number of times a request yields while more callers keep arriving.
 const YIELDS_MAX: usize = 4;
-/// How long the open stream may be silent before the leader is searched for.
+/// Time to wait for a response on the open stream before searching for the leader.
 const SILENCE: Duration = Duration::from_millis(200);
 
 /// The timestamps that the tasks of a client wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Timestamps {
     waiting: Mutex<Vec<oneshot::Sender<Result<Timestamp, Error>>>>,
-    /// Held while a request is under way.
+    /// Held while a request is in flight.
     turn: Turn<Option<TimestampStream>>,
-    /// The latest one that was drawn here.
+    /// The latest timestamp that this client has received.
     latest: Mutex<Timestamp>,
 }
 
 impl Timestamps {
-    /// A timestamp later than every one that was given out before this call.
+    /// Returns a timestamp later than all those allocated before this call.
     pub(crate) async fn draw(
         &self,
         driver: &Driver,
@@ -46,7 +46,7 @@ impl Timestamps {
             self.waiting.lock().push(tell);
             tokio::select! {
                 biased;
-                // Without one, the request of another caller has failed, or that caller has given up.
+                // No timestamp means that another caller's request failed or was cancelled.
                 answer = &mut told => if let Ok(Ok(timestamp)) = answer {
                     return Ok(timestamp);
                 },
@@ -64,14 +64,15 @@ impl Timestamps {
         }
     }
 
-    /// The latest timestamp that this client has drawn.
+    /// Returns the latest timestamp that this client has received.
     pub(crate) fn latest(&self) -> Timestamp {
         *self.latest.lock()
     }
 
-    /// Makes one request for the callers that wait now.
+    /// Makes one request for the callers that are currently waiting.
     async fn serve(&self, driver: &Driver, kept: &mut Option<TimestampStream>, deadline: Duration) {
-        // Callers come in bunches, woken by one answer of a store. Without this the first would ask alone.
+        // One response from a store wakes many callers. Yield, so that the first does not send a
+        // request alone.
         for _ in 0..YIELDS_MAX {
             let before = self.waiting.lock().len();
             tokio::task::yield_now().await;
@@ -108,13 +109,13 @@ impl Timestamps {
             let timestamp = last
                 .clone()
                 .map(|last| Timestamp(last.0 - before_last as u64));
-            // A caller that has given up needs none.
+            // A cancelled caller needs no timestamp.
             let _ = caller.send(timestamp);
         }
     }
 }
 
-/// The last timestamp of an answer.
+/// Converts the last timestamp of a response.
 fn last(timestamp: Option<pdpb::Timestamp>) -> Result<Timestamp, Error> {
     let parts = timestamp.and_then(|drawn| {
         let unix_ms = u64::try_from(drawn.physical).ok()?;

@@ -12,22 +12,23 @@ use crate::error::Error;
 use crate::range::Scan;
 use crate::walk::Direction;
 
-/// What a transaction does with a key.
+/// A transaction's buffered operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
     /// Stores a value.
     Put(Bytes),
-    /// Stores a value; there must be none before the transaction.
+    /// Stores a value; the key must not exist before the transaction.
     Insert(Bytes),
     /// Removes the value.
     Delete,
-    /// Changes nothing; there must be no value. What was inserted and deleted again.
+    /// Changes nothing, but requires that the key does not exist. Results from an insert followed
+    /// by a delete.
     CheckMissing,
-    /// Changes nothing, and lets no other transaction change what was read here.
+    /// Changes nothing, but prevents other transactions from changing the value that was read.
     Lock(Option<Bytes>),
 }
 
-/// A key and what is done with it.
+/// A key and its operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mutation {
     pub(crate) key: Bytes,
@@ -45,7 +46,7 @@ impl Item for Mutation {
 }
 
 impl Write {
-    /// The value that the transaction itself sees.
+    /// Returns the value that the transaction itself sees.
     fn value(&self) -> Option<&Bytes> {
         match self {
             Write::Put(value) | Write::Insert(value) => Some(value),
@@ -59,7 +60,7 @@ impl Write {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Writes {
     by_key: BTreeMap<Bytes, Write>,
-    /// The first write that cannot be carried out; the commit tells it.
+    /// The error of the first invalid write, which the commit returns.
     refused: Option<TransactionError>,
 }
 
@@ -75,7 +76,7 @@ impl Writes {
     pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) {
         let write = match self.by_key.get(&key) {
             None | Some(Write::CheckMissing | Write::Lock(None)) => Write::Insert(value),
-            // Whatever was there, this transaction has removed it.
+            // This transaction has deleted any previous value.
             Some(Write::Delete) => Write::Put(value),
             Some(Write::Put(_) | Write::Insert(_) | Write::Lock(Some(_))) => {
                 self.refuse(TransactionError::AlreadyExists { key });
@@ -93,17 +94,18 @@ impl Writes {
         self.write(key, write);
     }
 
-    /// A key was read for an update.
+    /// Records that a key was read for update.
     pub(crate) fn lock(&mut self, key: Bytes, seen: Option<Bytes>) {
         self.by_key.entry(key).or_insert(Write::Lock(seen));
     }
 
-    /// What the transaction has made of a key: a value or none. `None` if it has not written the key.
+    /// Returns a key's buffered value: `Some(None)` if it has no value, and `None` if the
+    /// transaction has not written the key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         Some(self.by_key.get(key)?.value().cloned())
     }
 
-    /// The same for the keys of a range, in the order of the scan.
+    /// Returns the buffered values of a range, in scan order.
     pub(crate) fn scan(&self, scan: &Scan) -> VecDeque<(Bytes, Option<Bytes>)> {
         let upper = match scan.upper.is_empty() {
             true => Bound::Unbounded,
@@ -122,10 +124,10 @@ impl Writes {
         }
     }
 
-    /// All of them in the order of their keys, with the one whose key decides about the transaction.
+    /// Returns all mutations in key order, including that of the primary key.
     ///
     /// # Errors
-    /// A write that cannot be carried out.
+    /// Returns the error of the first invalid write.
     pub(crate) fn finish(self) -> Result<Vec<Mutation>, TransactionError> {
         if let Some(refused) = self.refused {
             return Err(refused);
@@ -147,36 +149,36 @@ impl Writes {
     }
 }
 
-/// The key that decides about a transaction: the first that it changes. One that is only checked is chosen if
-/// there is no other.
+/// Chooses the primary key: the first key that the transaction changes. A key that is only checked
+/// is chosen if there is no other.
 pub(crate) fn primary(mutations: &[Mutation]) -> Option<&Bytes> {
     let changes = |it: &&Mutation| it.write != Write::CheckMissing;
     let first = mutations.iter().find(changes).or(mutations.first());
     first.map(|mutation| &mutation.key)
 }
 
-/// A scan that sees both what is stored and what the transaction has written.
+/// A scan that merges the stored pairs with the transaction's own writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Merged {
     direction: Direction,
-    /// Pairs still wanted.
+    /// Number of pairs still to return.
     left: u64,
-    /// What the transaction has made of the keys ahead.
+    /// The transaction's own writes in the rest of the range.
     own: VecDeque<(Bytes, Option<Bytes>)>,
-    /// What was read and not yet returned.
+    /// Stored pairs that were read but not yet returned.
     stored: VecDeque<(Bytes, Bytes)>,
-    /// Whether all that is stored has been read.
+    /// Whether all stored pairs have been read.
     is_read: bool,
 }
 
-/// What comes next in a scan.
+/// The next result of a merged scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     /// A pair.
     Pair(Bytes, Bytes),
-    /// More of what is stored has to be read first.
+    /// More stored pairs must be read first.
     Read,
-    /// Nothing.
+    /// The scan is complete.
     End,
 }
 
@@ -191,13 +193,14 @@ impl Merged {
         }
     }
 
-    /// The pairs that follow on those that were read before; whether these are the last.
+    /// Appends the next stored pairs. `last` marks the end of the range.
     pub(crate) fn on_read(&mut self, pairs: impl IntoIterator<Item = (Bytes, Bytes)>, last: bool) {
         self.stored.extend(pairs);
         self.is_read = last;
     }
 
-    /// Pairs still wanted of what is stored: those that the transaction has deleted are not counted.
+    /// Returns the number of stored pairs still needed, with an allowance for those that the
+    /// transaction has deleted.
     pub(crate) fn wanted(&self) -> u64 {
         self.left.saturating_add(self.own.len() as u64)
     }

@@ -37,8 +37,8 @@ fn bound() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
-    /// C4: regions are cut anew before every page, pages end early, and yet every key comes once,
-    /// in order.
+    /// C4: every key is visited once and in order, although region boundaries change before every
+    /// page and pages end early.
     #[test]
     fn every_key_once_whatever_is_split_and_merged(
         data in btree_set(key(), 0..30),

@@ -1,4 +1,4 @@
-//! The calls of a store that this client makes: what each message says about itself.
+//! The properties of each request that this client sends to stores.
 
 use prost::Message;
 use tinykv_proto::errorpb;
@@ -10,34 +10,34 @@ use crate::retry::Access;
 
 /// A request to a store.
 pub trait Ask: Message + 'static {
-    /// What the store answers.
+    /// The response type.
     type Response: Message + Default;
 
     /// Whether the request may be repeated.
     const ACCESS: Access;
 
-    /// Says which region the request is for.
+    /// Sets the context, which names the target region.
     fn set_context(&mut self, context: kvrpcpb::Context);
 
-    /// Takes out why the region could not serve the request.
+    /// Takes the region error out of a response.
     fn region_error(response: &mut Self::Response) -> Option<errorpb::Error>;
 
-    /// Why the store refuses the request, or nothing.
+    /// Returns the store's message if it rejected the request.
     fn refusal(response: &Self::Response) -> Option<String>;
 
-    /// What about the stored value forbids the update, or nothing.
+    /// Returns the conflict with the stored value, if any.
     fn conflict(_response: &Self::Response) -> Option<Conflict> {
         None
     }
 }
 
-/// A refusal in a response that has a text for it.
+/// Returns a response's error string unless it is empty.
 pub(super) fn told(error: &str) -> Option<String> {
     (!error.is_empty()).then(|| error.to_owned())
 }
 
-/// What a store says about the stored value. A kind this client does not know leaves the decision
-/// to the text beside it.
+/// Converts a store's conflict code. For a code that this client does not know, the response's
+/// error string decides.
 fn conflict(told: store::Conflict) -> Option<Conflict> {
     match told {
         store::Conflict::None => None,
@@ -47,7 +47,7 @@ fn conflict(told: store::Conflict) -> Option<Conflict> {
     }
 }
 
-/// A refusal in a response of pairs: it stands in one of them.
+/// Returns the error of a response that reports it in one of its pairs.
 fn told_in_pairs(pairs: &[KvPair]) -> Option<String> {
     let error = pairs.iter().find_map(|pair| pair.error.as_ref())?;
     Some(if error.abort.is_empty() {
@@ -190,7 +190,7 @@ ask!(
     Write,
     |it| told(&it.error)
 );
-// A second arrival changes nothing, so it is repeated like a read.
+// This request is idempotent, so it is retried like a read.
 ask!(
     store::RawLockingRequest,
     store::RawLockingResponse,

@@ -1,4 +1,4 @@
-//! Between the messages of the wire and the types of the core.
+//! Conversions between wire messages and core types.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tinykv_proto::{errorpb, kvrpcpb, metapb};
 use crate::retry::{Failure, Misrouted, Target};
 use crate::routing::{Epoch, Peer, PeerId, RegionId, Route, StoreId};
 
-/// What every request to a store begins with.
+/// Builds the context that every request to a store includes.
 pub fn context(target: &Target, cluster_id: u64) -> kvrpcpb::Context {
     let Epoch { conf_ver, version } = target.route.epoch;
     kvrpcpb::Context {
@@ -27,8 +27,8 @@ pub fn context(target: &Target, cluster_id: u64) -> kvrpcpb::Context {
     }
 }
 
-/// A region as a route, with its leader if that is one of its peers. `None` if the message lacks
-/// what a route needs.
+/// Converts a region into a route, keeping the leader only if it is one of the peers. Returns
+/// `None` if the message lacks a field that a route needs.
 pub fn route(region: metapb::Region, leader: Option<&metapb::Peer>) -> Option<Route> {
     let epoch = region.region_epoch?;
     let peers: Vec<Peer> = region.peers.iter().map(peer).collect();
@@ -55,7 +55,7 @@ fn peer(peer: &metapb::Peer) -> Peer {
     }
 }
 
-/// Why a store did not serve a request.
+/// Converts a region error into a `Failure`.
 pub fn failure(error: errorpb::Error) -> Failure {
     let named = [
         (error.region_not_found.is_some(), Misrouted::RegionNotFound),
@@ -100,7 +100,8 @@ pub fn failure(error: errorpb::Error) -> Failure {
     }
     if let Some(too_large) = error.raft_entry_too_large {
         let message = match too_large.entry_size {
-            // A store refuses a raw read in this way, because TiKV's clients would miss a text.
+            // A store rejects a raw read in this way, because TiKV's clients would ignore an error
+            // string.
             0 => error.message,
             size => format!("{size} bytes are too many for one entry"),
         };

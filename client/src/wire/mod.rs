@@ -1,7 +1,7 @@
-//! Between the messages of the wire and the types of the core: the only place that knows both.
+//! Conversions between wire messages and core types. No other module knows both.
 //!
-//! Pure: it neither sends nor waits. What a store's answer proves about a write is decided here
-//! ([`verdict()`], [`failure`]) and in `retry::Failure`, for sockets and simulator alike.
+//! This module does no I/O. Together with `retry::Failure`, it decides what a store's response
+//! proves about a write ([`verdict()`], [`failure`]), both on real sockets and in the simulator.
 
 mod ask;
 mod convert;

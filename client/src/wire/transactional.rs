@@ -1,11 +1,11 @@
-//! The calls of a store for transactions over regions.
+//! The store requests of cross-region transactions.
 //!
-//! Each of them may arrive again, however late: a store answers the first time's answer and changes
-//! nothing. So all of them are repeated like reads. What a store says about keys is part of the
-//! answer: the transaction decides what follows from it.
+//! Each request is idempotent, however late a duplicate arrives: the store repeats its first
+//! response and changes nothing. All of them are therefore retried like reads. Key errors are part
+//! of the response, and the transaction decides how to handle them.
 //!
-//! Such keys are routed by their encoding. Stores and placement tell bounds as encodings; on this side of
-//! the wire they are plain, in the same order as the keys.
+//! Transactional keys are routed by their encoding. Stores and placement report encoded bounds; the
+//! client decodes them into plain keys, which sort in the same order.
 
 use bytes::Bytes;
 use tinykv_keys::memcomparable;
@@ -14,14 +14,16 @@ use tinykv_proto::{backup, errorpb, kvrpcpb, metapb};
 use super::Ask;
 use crate::retry::Access;
 
-/// Begins the text of the error for a pessimistic lock that is gone. TiKV's protocol has no field for it.
+/// The prefix of the error message for a lost pessimistic lock. TiKV's protocol has no field for
+/// it.
 pub(crate) const LOCK_LOST: &str = "PessimisticLock";
 
-/// Occurs in the text of the error for a transaction that began before the safe point.
+/// A substring of the error message for a transaction that started before the safe point.
 pub(crate) const TOO_OLD: &str = "safe point";
 
-/// Returns the reason if the store refused a prewrite without looking at its keys, as for a missing grant. That
-/// says nothing about earlier attempts, so it fails the call and is no answer.
+/// Returns the reason if the store rejected a prewrite without examining its keys, for example for
+/// a missing grant. Such a rejection proves nothing about earlier attempts, so it fails the call
+/// instead of counting as a response.
 fn refusal_of_call(errors: &[kvrpcpb::KeyError]) -> Option<String> {
     let text = &errors.first()?.abort;
     super::ask::told(text).filter(|text| !text.starts_with(LOCK_LOST) && !text.contains(TOO_OLD))
@@ -72,7 +74,7 @@ ask!(
     DeleteRangeRequest => DeleteRangeResponse,
 );
 
-/// The calls for backups may be repeated, too, and tell bounds in the same way.
+/// Backup requests are also safe to retry, and their errors also have encoded bounds.
 macro_rules! ask_for_backup {
     ($($request:ident => $response:ident),*) => {$(
         impl Ask for backup::$request {
@@ -96,7 +98,7 @@ macro_rules! ask_for_backup {
 
 ask_for_backup!(ExportRegionRequest => ExportRegionResponse, RestoreFileRequest => RestoreFileResponse);
 
-/// A region as it came, with plain bounds.
+/// Decodes a region's bounds into plain keys.
 pub fn decode_bounds(region: metapb::Region) -> metapb::Region {
     let plain = |bound: Bytes| match memcomparable::decode(&bound) {
         Some(key) => Bytes::from(key),

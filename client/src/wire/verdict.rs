@@ -1,15 +1,15 @@
-//! What a response amounts to.
+//! Classification of responses.
 
 use super::ask::Ask;
 use super::convert;
 use crate::retry::Failure;
 
-/// A response without errors, or why the attempt failed.
+/// Returns the response if it has no error, or else the attempt's failure.
 ///
-/// The region error goes first: of an undetermined write a store tells in both fields, because
-/// other clients show the text to their users, and the text alone would pass for a refusal (K1).
-/// The text decides only where the region error has no name. A conflict with what is stored is
-/// more than its text.
+/// The region error takes precedence. A store reports an undetermined write in both fields, because
+/// other clients show the error string to their users, and the string alone would look like a
+/// definite rejection (K1). The string decides only if the region error has no recognized kind. A
+/// conflict with the stored value also takes precedence over the string.
 pub fn verdict<A: Ask>(mut response: A::Response) -> Result<A::Response, Failure> {
     let refusal = A::refusal(&response);
     let failure = A::region_error(&mut response).map(convert::failure);

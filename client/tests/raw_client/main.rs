@@ -1,5 +1,4 @@
-//! The client against a fake cluster over real sockets: what it does when all is well, and what
-//! it tells when something is not.
+//! Tests the client against a fake cluster over real sockets: its normal behaviour and its errors.
 
 mod fake;
 mod given_up;
@@ -539,8 +538,8 @@ async fn k3_a_read_goes_round_a_silent_leader() {
     assert_eq!(got.expect("store 2 leads"), Some(bytes("1")));
 }
 
-/// Kills store 1, so that nobody leads, and waits until the client has noticed: until then a write
-/// may go into the broken connection, and be in doubt.
+/// Kills store 1, leaving no leader, and waits until the client has noticed. Before that, a write
+/// could use the broken connection and be undetermined.
 async fn kill_store_1(fake: &mut Fake, client: &RawClient) {
     fake.stores.get_mut(&1).expect("it exists").close().await;
     fake.world().lead_from(0);
@@ -716,7 +715,7 @@ async fn who_knows_regions_by_itself_goes_on_without_placement() {
     };
     let found = client.batch_scan(vec![backwards]).await.expect("known");
     assert_eq!(found[0][0].0, bytes("z"), "what lies below a bound, too");
-    // What is there is newer than what is known, and stores tell.
+    // The cached routes become stale, and the stores report the new regions.
     fake.world().split("k00500");
     client.put("k00600", "1").await.expect("the store told");
 }

@@ -1,4 +1,4 @@
-//! What a program that listens to `tracing` learns of calls.
+//! Tests the `tracing` spans and events of calls.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};

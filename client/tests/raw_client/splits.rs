@@ -1,4 +1,4 @@
-//! What a split costs, and that nothing is missed or doubled while regions are split.
+//! Tests the cost of a split, and that no key is missed or duplicated while regions split.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ async fn what_knows_less_than_the_client_is_waited_for() {
     let before = fake.world().regions.clone();
     fake.world().split("k00010");
     client.put("k00015", "1").await.expect("all is well");
-    // A new leader that has not applied the split yet, and placement that was not told.
+    // The new leader has not applied the split yet, and placement does not know of it.
     let after = std::mem::replace(&mut fake.world().regions, before);
     let catch_up = async {
         fake.until("placement is asked, too", |world| world.lookups.len() >= 3)

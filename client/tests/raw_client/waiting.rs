@@ -88,7 +88,7 @@ fn it_works_and_can_be_dropped_where_tasks_run() {
         let runtime = runtime.worker_threads(1).enable_all().build();
         runtime.expect("a runtime").block_on(async {
             let client = cluster.client();
-            // More than a task may do before it has to let others go on.
+            // More calls than a task's cooperative budget allows before it must yield.
             for value in 0..300 {
                 client.put("k", value.to_string()).expect("put");
             }

@@ -67,7 +67,7 @@ fn a_lost_answer_is_asked_about() {
     };
     let error = failed(doubtful(), &|commit| commit.on_fate(Fate::RolledBack));
     assert!(!error.is_undetermined(), "it is certain now: {error}");
-    // What a store has forgotten may have been committed.
+    // A transaction that the store has forgotten may have been committed.
     let error = failed(doubtful(), &|commit| commit.on_fate(Fate::Forgotten));
     assert!(error.is_undetermined() && !error.is_retryable(), "{error}");
     let error = failed(doubtful(), &|commit| commit.on_failure(lost()));

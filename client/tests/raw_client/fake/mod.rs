@@ -1,9 +1,9 @@
 //! A cluster in one process: placement members and stores that speak the wire over real sockets,
 //! keep their data in one map, and fail on demand.
 //!
-//! Stores tell the truth about leaders, epochs and bounds; what a test wants beyond that it
-//! injects as a [`Fault`] for the next requests of a store. Between client and server stands a
-//! [`Wire`] that can be cut, silenced or closed, so broken connections are really broken.
+//! Stores report leaders, epochs and bounds correctly. Tests inject other behaviour as a [`Fault`]
+//! for a store's next requests. A [`Wire`] between client and server can be cut, silenced or
+//! closed, so connection failures are real.
 
 mod own;
 mod pd;
@@ -31,16 +31,16 @@ use tonic::transport::Server;
 
 pub(crate) use wire::Wire;
 
-/// What a store does with the next request instead of serving it.
+/// A store's injected reaction to its next request.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// Says that it does not lead, and who does (a store), if anybody.
+    /// Responds that it is not the leader, optionally naming the leader's store.
     NotLeader(Option<u64>),
-    /// Says that it is busy, and for how many milliseconds.
+    /// Responds that it is busy, with a backoff in milliseconds.
     Busy(u64),
-    /// Says that its disk is full.
+    /// Responds that its disk is full.
     DiskFull,
-    /// Serves the request and says that it does not know.
+    /// Serves the request, but reports an undetermined result.
     Undetermined,
     /// Serves the request and never answers.
     Hang,
@@ -50,18 +50,18 @@ pub(crate) enum Fault {
     Status(tonic::Code),
 }
 
-/// A request that came to a store.
+/// A request that a store received.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     /// The store.
     pub(crate) store: u64,
     /// The call's name.
     pub(crate) call: &'static str,
-    /// What it said in `grpc-timeout`.
+    /// The request's `grpc-timeout` header.
     pub(crate) timeout: Option<String>,
-    /// Whether it said that it was sent before.
+    /// Whether the request was marked as a retry.
     pub(crate) is_retry: bool,
-    /// Whether it came on a stream of many.
+    /// Whether the request arrived on a batch stream.
     pub(crate) by_stream: bool,
 }
 
@@ -72,37 +72,37 @@ pub(crate) struct Region {
     pub(crate) start: Bytes,
     pub(crate) end: Bytes,
     pub(crate) version: u64,
-    /// The store that leads; 0: nobody.
+    /// The leader's store; 0 if there is no leader.
     pub(crate) leader: u64,
-    /// The store that placement believes to lead; 0: nobody.
+    /// The leader's store according to placement; 0 if there is no leader.
     pub(crate) told_leader: u64,
 }
 
-/// What all servers share.
+/// The state shared by all servers.
 #[derive(Debug, Default)]
 pub(crate) struct World {
     pub(crate) data: BTreeMap<Bytes, Bytes>,
-    /// How long keys live, in milliseconds. Time stands still here.
+    /// The keys' times to live, in milliseconds. Time does not advance in the fake.
     pub(crate) ttls: BTreeMap<Bytes, u64>,
     pub(crate) regions: Vec<Region>,
     pub(crate) addresses: BTreeMap<u64, String>,
     pub(crate) faults: BTreeMap<u64, VecDeque<Fault>>,
     pub(crate) seen: Vec<Seen>,
-    /// Whether stores know streams of many calls; how many were asked for, and how many messages
-    /// came on them.
+    /// Whether stores support batch streams, the number of streams requested, and the number of
+    /// messages received on them.
     pub(crate) knows_streams: bool,
     pub(crate) streams: usize,
     pub(crate) messages: usize,
     /// Addresses of placement members, and which of them leads (an index).
     pub(crate) placements: Vec<String>,
     pub(crate) placement_leader: Option<usize>,
-    /// Members that name another leader (an index) than there is.
+    /// Members that report a wrong leader, with that leader's index.
     pub(crate) wrong_hints: BTreeMap<usize, usize>,
-    /// How often members were asked who leads.
+    /// Number of leader queries that members received.
     pub(crate) members_asked: usize,
-    /// Look-ups of regions so far, and what they said about the asker.
+    /// The region lookups so far, each with the key format that the client declared.
     pub(crate) lookups: Vec<Option<String>>,
-    /// Told whenever a request or a stream has come, to a store or to placement.
+    /// Notified whenever a store or placement receives a request or a stream.
     pub(crate) came: Arc<Notify>,
 }
 
@@ -167,7 +167,7 @@ impl World {
         region.version += 1;
     }
 
-    /// Moves the leader of every region, and tells placement.
+    /// Moves the leader of every region, and updates placement.
     pub(crate) fn lead_from(&mut self, store: u64) {
         for region in &mut self.regions {
             region.leader = store;
@@ -187,7 +187,7 @@ impl World {
         self.faults.entry(store).or_default().extend(faults);
     }
 
-    /// Sets how long a key lives, in milliseconds; 0: for ever.
+    /// Sets a key's time to live, in milliseconds; 0 means no expiry.
     pub(crate) fn expire(&mut self, key: &Bytes, ttl_ms: u64) {
         self.ttls.remove(key);
         if ttl_ms > 0 {
@@ -195,7 +195,7 @@ impl World {
         }
     }
 
-    /// How many calls of this name came to any store.
+    /// Returns the number of calls with this name that the stores received.
     pub(crate) fn count(&self, call: &str) -> usize {
         self.seen.iter().filter(|seen| seen.call == call).count()
     }
@@ -281,7 +281,7 @@ impl Fake {
         }
     }
 
-    /// What the servers share.
+    /// Locks and returns the shared state.
     pub(crate) fn world(&self) -> MutexGuard<'_, World> {
         self.world.lock().expect("no panic")
     }
@@ -299,7 +299,7 @@ impl Fake {
         RawClient::new(&self.placement_addresses(), Options { deadline })
     }
 
-    /// A client that knows the way to the first key and is connected there.
+    /// Returns a client that has the first key's route cached and is connected to its store.
     pub(crate) async fn warm_client(&self, deadline: Duration) -> RawClient {
         let client = self.client(Duration::from_secs(60));
         client.get("warm").await.expect("the cluster is well");
@@ -307,12 +307,12 @@ impl Fake {
         client.with_options(Options { deadline })
     }
 
-    /// Waits until what comes to the servers makes the world so.
+    /// Waits until incoming requests make `is_so` true.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&World) -> bool) {
         let came = self.world().came.clone();
         let until = async {
             loop {
-                // Whatever comes from here on is told, also while the world is looked at.
+                // Register first, so that no notification is lost while the condition is checked.
                 let more = came.notified();
                 tokio::pin!(more);
                 more.as_mut().enable();

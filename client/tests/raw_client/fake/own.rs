@@ -12,7 +12,7 @@ use super::{Region, World};
 
 #[tonic::async_trait]
 impl Store for Node {
-    /// Counts three keys at a time, so that askers have to go on.
+    /// Counts three keys at a time, so that clients have to resume.
     async fn raw_count(
         &self,
         request: Request<pb::RawCountRequest>,
@@ -206,7 +206,7 @@ impl Store for Node {
     }
 }
 
-/// What a decided update puts into its answer: the result, the conflict, and any failure.
+/// Splits an update's outcome into the response fields: the result, the conflict, and any failure.
 fn decided<T>(
     served: Result<Result<T, Conflict>, Failure>,
 ) -> (Option<T>, i32, Option<errorpb::Error>, String) {

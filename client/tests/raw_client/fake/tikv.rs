@@ -24,7 +24,7 @@ pub(crate) struct Node {
 
 pub(super) type Data = BTreeMap<Bytes, Bytes>;
 
-/// What kept a request from being served, or from being answered.
+/// The reason a request was not served or not answered.
 pub(super) enum Failure {
     Region(Box<errorpb::Error>),
     Text(&'static str),
@@ -44,7 +44,7 @@ impl Node {
         self.serve_all(call, request, context, keys, work).await
     }
 
-    /// The same for work on more than keys and values.
+    /// Like `serve`, for requests that need more than keys and values.
     pub(super) async fn serve_all<M, T>(
         &self,
         call: &'static str,
@@ -90,7 +90,7 @@ impl Node {
         pending().await
     }
 
-    /// What a fault says without serving the request.
+    /// Returns the response of a fault that rejects the request without serving it.
     fn refuse(
         &self,
         world: &World,
@@ -125,7 +125,7 @@ impl Node {
         })
     }
 
-    /// What a store checks.
+    /// Validates a request as a real store does.
     fn check(
         &self,
         world: &World,

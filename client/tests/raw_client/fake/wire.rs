@@ -1,4 +1,4 @@
-//! A TCP relay before a server, to break connections with.
+//! A TCP relay in front of a server, used to break connections.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How the relay treats its connections.
+/// The relay's treatment of its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Carries bytes.
@@ -20,7 +20,7 @@ enum Mode {
 /// The relay. Dropping it closes everything.
 pub(crate) struct Wire {
     address: SocketAddr,
-    /// Bound, never listening: while the wire is closed nobody else gets the port.
+    /// Bound but never listening, to reserve the port while the wire is closed.
     _keeper: TcpSocket,
     server: SocketAddr,
     mode: watch::Sender<Mode>,
@@ -47,7 +47,7 @@ impl Wire {
         wire
     }
 
-    /// Where clients connect.
+    /// Returns the address to which clients connect.
     pub(crate) fn address(&self) -> String {
         self.address.to_string()
     }

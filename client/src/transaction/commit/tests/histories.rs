@@ -1,5 +1,5 @@
-//! Random histories of clients that transfer money: requests and answers get lost or come late, clients die.
-//! The sum stays, also for those who look meanwhile, and what a client was told is so.
+//! Random histories of clients that transfer money, with lost or late messages and client crashes.
+//! Every snapshot must show the same total, and every reported outcome must be true.
 
 use super::model::{Store, TTL_MS};
 use super::*;
@@ -39,7 +39,7 @@ struct World {
     seen: Seen,
 }
 
-/// What a transaction has found out about the locks that it met.
+/// The known outcomes of the locks that a transaction has encountered.
 #[derive(Default)]
 struct Met {
     passed: Vec<Timestamp>,
@@ -69,7 +69,7 @@ impl World {
         self.random.next_u64() % below
     }
 
-    /// A timestamp; time goes on.
+    /// Returns a new timestamp and advances the time.
     fn timestamp(&mut self) -> Timestamp {
         self.now = Timestamp::from_parts(self.now.unix_ms() + 1 + self.draw(3), 0);
         self.now
@@ -93,7 +93,7 @@ impl World {
         None
     }
 
-    /// Sees to a lock as `LockResolver` does. Whether the transaction may go on.
+    /// Resolves a lock as `LockResolver` does. Returns whether the transaction may continue.
     fn settle(&mut self, asker: Asker, met: &mut Met, lock: &Lock) -> bool {
         let now = self.timestamp();
         let since = *met.since.get_or_insert(now);
@@ -263,7 +263,7 @@ impl Client {
     }
 }
 
-/// The first byte tells the region.
+/// Returns a key whose first byte selects the region.
 fn key(number: u64) -> Bytes {
     Bytes::from(vec![number as u8])
 }
@@ -319,7 +319,8 @@ fn history(seed: u64) -> Seen {
                 Err(lock) => assert!(world.settle(Asker::Reader(version), &mut met, &lock)),
             }
         };
-        // Each that may have been committed counts once at most; so does one that is about to be told.
+        // Each undetermined transaction counts at most once, as does one whose outcome is not yet
+        // reported.
         let (certain, doubtful) = client.told;
         let is_open = matches!(
             client.commit.step(),
