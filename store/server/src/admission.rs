@@ -1,9 +1,9 @@
-//! Who may propose: a budget of bytes, the pressure of the engine, and room on the disk.
+//! Admission control for proposals, based on a byte budget, engine pressure and free disk space.
 //!
-//! Everything is checked before a command is proposed, so that a refusal means "definitely not
-//! applied". Short shortages are waited out here, because several clients hand a busy server
-//! straight to their user; longer ones are refused with a hint when to come back (F2, D8). The
-//! smooth braking long before the engine's limit is the node's.
+//! All checks run before a command is proposed, so a refusal means "definitely not applied".
+//! Requests wait out brief shortages here, because several clients pass a busy error straight to
+//! their user. Longer shortages cause a refusal with a retry hint (F2, D8). Gradual throttling well
+//! below the engine's limit is the node's responsibility.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,34 +18,34 @@ use crate::command::{Operation, Percolator};
 use crate::limits::COMMAND_BYTES_MAX;
 use crate::platform::PlatformFuture;
 
-/// What a command costs beside its bytes.
+/// Fixed cost of a command in bytes, added to its length.
 const COMMAND_OVERHEAD: usize = 512;
 
-/// The budget is counted in units of so many bytes.
+/// Size of one unit of the budget, in bytes.
 const UNIT: usize = 1 << 10;
 
-/// Longest time a command waits for admission.
+/// Maximum time a command waits for admission.
 const WAIT_MAX: Duration = Duration::from_millis(800);
 
-/// Time between two looks at the engine while it admits nothing.
+/// Interval at which the engine's pressure is polled while it admits no writes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// When to come back after a refusal.
+/// Retry delay suggested in a refusal.
 const COME_BACK: Duration = Duration::from_millis(200);
 
-/// Why requests wait although nothing else is short.
+/// The reason reported when a request is refused for lack of memory.
 const MEMORY_IS_SHORT: &str = "the store is short of memory";
 
-/// Admits commands.
+/// Admission control for a store's commands and reads.
 #[derive(Debug)]
 pub struct Admission {
     lsm: Lsm,
-    /// Of [`Shares::commands`].
+    /// The unused part of [`Shares::commands`].
     budget: Arc<Semaphore>,
     memory: Memory,
 }
 
-/// Held while a command is under way.
+/// A reservation of budget and memory, held while a command is in flight.
 #[derive(Debug)]
 pub struct Permit {
     _budget: OwnedSemaphorePermit,
@@ -53,7 +53,7 @@ pub struct Permit {
 }
 
 impl Admission {
-    /// Nothing is under way.
+    /// Creates an admission controller with its full budget available.
     pub fn new(lsm: Lsm, shares: &Shares, memory: Memory) -> Admission {
         let units = usize::try_from(shares.commands).unwrap_or(usize::MAX) / UNIT;
         Admission {
@@ -63,12 +63,12 @@ impl Admission {
         }
     }
 
-    /// Waits while memory is short, but not for long: there is always some progress.
+    /// Waits while memory is short. The wait is bounded, so the caller always makes progress.
     pub async fn wait_for_memory(&self) {
         self.memory.settled(WAIT_MAX).await;
     }
 
-    /// Waits, but not past `patience`, until there is memory to read and answer.
+    /// Waits up to `patience` for enough memory to serve a read.
     pub async fn admit_read(&self, patience: Duration) -> Result<Room, RegionError> {
         self.room(None, patience).await
     }
@@ -81,7 +81,7 @@ impl Admission {
         })
     }
 
-    /// Waits, but not past `patience`, until a command of so many bytes may be proposed.
+    /// Waits up to `patience` until a command of `bytes` bytes may be proposed.
     pub async fn admit<'a>(
         &self,
         bytes: usize,
@@ -113,7 +113,8 @@ impl Admission {
     }
 }
 
-/// Whether a command may be proposed while the disk is nearly full: what frees space goes on.
+/// Returns whether an operation may be proposed while the disk is nearly full. Operations that free
+/// space are allowed.
 pub fn frees_space(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_)
@@ -137,7 +138,7 @@ pub fn frees_space(operation: &Operation) -> bool {
             let mut steps = transaction.steps.iter();
             steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
         }
-        // Commands that end a transaction go on: readers wait for its locks.
+        // Commands that end a transaction are allowed, because readers wait for its locks.
         Operation::Locking(command) => !command.acquires(),
         Operation::Percolator(command) => {
             !matches!(command, Percolator::Prewrite(_) | Percolator::LockKeys(_))

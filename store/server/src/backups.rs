@@ -1,4 +1,5 @@
-//! `tinykv.backup.Backup`, and the schedule. The store that leads the first region coordinates backups, one at a time.
+//! The `tinykv.backup.Backup` service and the backup schedule. The store that leads the first
+//! region coordinates backups, one at a time.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -18,22 +19,23 @@ use crate::collect::leads_the_first;
 use crate::reporting::Reporting;
 use crate::service::Calls;
 
-/// How often placement is asked whether a backup is due.
+/// Interval at which the store asks placement whether a backup is due.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A store works on one file for so much of its memory, and on at most four. Further calls wait.
+/// Memory required per concurrently processed file. A store processes at most four files at once;
+/// further calls wait.
 const MEMORY_PER_FILE: u64 = 256 << 20;
 
-/// The last backup, and how it ended.
+/// The most recent backup, with its result once it has finished.
 type Last = (Arc<Job>, Option<Result<(), Error>>);
 
-/// See the module.
+/// Coordinates backups and serves this store's part of them.
 #[derive(Clone)]
 pub(crate) struct Backups {
     calls: Calls,
     reporting: Reporting,
     cluster: Arc<Cluster>,
-    /// Its one permit belongs to the backup under way.
+    /// A single permit, held by the backup in progress.
     turn: Arc<Semaphore>,
     files: Arc<Semaphore>,
     last: Arc<Mutex<Option<Last>>>,
@@ -59,7 +61,7 @@ impl Backups {
         }
     }
 
-    /// Begins the backups that are due, until the store stops.
+    /// Starts scheduled backups when they are due, until the store stops.
     pub(crate) async fn follow_schedule(self) {
         while tokio::time::timeout(SCHEDULE_INTERVAL, self.reporting.stop.requested())
             .await
@@ -126,9 +128,9 @@ impl Backups {
         match removed {
             Ok(()) => {}
             Err(Error::InUse(reason)) => {
-                tracing::info!("old backups stay until the next one: {reason}")
+                tracing::info!("old backups are kept until the next one: {reason}")
             }
-            // Without a URL the result leaves the time of the next backup as it is.
+            // A result without a URL does not change the time of the next backup.
             Err(error) => {
                 let error = Error::Refused(format!("it is whole, but older ones stay: {error}"));
                 self.report(String::new(), 0, Some(&error)).await;
@@ -139,7 +141,7 @@ impl Backups {
 
     async fn report(&self, url: String, at_ms: u64, error: Option<&Error>) {
         match error {
-            None => tracing::info!(url, "a backup is whole"),
+            None => tracing::info!(url, "a backup is complete"),
             Some(error) => tracing::warn!(url, "a backup failed: {error}"),
         }
         let result = BackupResult {
@@ -183,7 +185,7 @@ impl Backup for Backups {
         }
         let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
             let Progress { url, regions, regions_done, .. } = self.progress();
-            Status::failed_precondition(format!("a backup to {url} is under way, at {regions_done} of {regions} regions: try again after it"))
+            Status::failed_precondition(format!("a backup to {url} is in progress, at {regions_done} of {regions} regions: try again after it"))
         })?;
         let progress = self.begin(turn, request.get_ref(), None).await;
         let progress = progress.map_err(status)?;
@@ -231,11 +233,11 @@ impl Backup for Backups {
     }
 }
 
-/// Returns the status for a backup that cannot begin.
+/// Converts an error that prevents a backup from starting into a gRPC status.
 fn status(error: Error) -> Status {
     match error {
         Error::Unavailable(sentence) => Status::unavailable(sentence),
-        // A bucket that is away at the start more likely has a wrong endpoint.
+        // A bucket that is unreachable from the start most likely has a wrong endpoint.
         error => Status::failed_precondition(error.to_string()),
     }
 }

@@ -1,11 +1,11 @@
-//! The first regions of a cluster.
+//! Creation of a cluster's first regions.
 //!
-//! A store that finds a cluster nobody has founded plans all edge regions (see `tinykv-keys`), each
-//! with one peer on itself, with ids from placement. The plan is written to the data directory
-//! and synced before placement is asked to accept it, so that a crash at any moment is made good
-//! at the next start: the plan is offered again, and placement says whether it is the one that
-//! counts. Peers are born only once it is. A store that lost against another one forgets its plan.
-//! The plan is removed when its peers' births are durable.
+//! A store that finds the cluster not yet bootstrapped plans all edge regions (see `tinykv-keys`),
+//! each with one local peer and with ids from placement. It syncs the plan to the data directory
+//! before asking placement to accept it. After a crash at any point, the next start offers the plan
+//! again, and placement reports whether it is the accepted one. Peers are created only after
+//! acceptance. A store that lost the race to another store discards its plan. The plan is removed
+//! once its peers are durable.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -21,10 +21,10 @@ const PLAN: &str = "BOOTSTRAP";
 const PLAN_NEW: &str = "BOOTSTRAP.new";
 const FORMAT: u32 = 1;
 
-/// Far above what a plan takes; a longer file is not ours.
+/// Maximum size of the plan file. Real plans are far smaller, so a longer file is invalid.
 const PLAN_BYTES_MAX: u64 = 64 << 10;
 
-/// The first regions, as this store would have them.
+/// The first regions, as proposed by this store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -42,15 +42,15 @@ struct Planned {
 }
 
 impl Plan {
-    /// How many ids a plan takes: one for each region, one for each peer.
+    /// Returns the number of ids that a plan needs: one per region and one per peer.
     pub fn ids_needed() -> u32 {
         2 * u32::try_from(tinykv_keys::bootstrap_regions().len()).expect("a handful")
     }
 
-    /// The edge regions with these ids.
+    /// Plans the edge regions, using the given ids.
     ///
     /// # Panics
-    /// When there are fewer than [`Plan::ids_needed`].
+    /// Panics if there are fewer ids than [`Plan::ids_needed`].
     pub fn new(mut ids: RangeInclusive<u64>) -> Plan {
         let mut next = || ids.next().expect("as many ids as were asked for");
         let regions = tinykv_keys::bootstrap_regions().into_iter();
@@ -66,7 +66,7 @@ impl Plan {
         }
     }
 
-    /// The regions, each with one peer on `store`.
+    /// Returns the planned regions, each with one peer on `store`.
     pub fn regions(&self, store: StoreId) -> Vec<Region> {
         let region = |planned: &Planned| Region {
             id: GroupId(planned.region),
@@ -78,7 +78,8 @@ impl Plan {
         self.regions.iter().map(region).collect()
     }
 
-    /// What is to be born on `store`. Nothing is acknowledged before the regions are open (F4).
+    /// Returns the peers to create on `store`. The regions acknowledge no writes until they are
+    /// open (F4).
     pub fn births(&self, store: StoreId) -> Vec<Birth> {
         let birth = |region: Region| Birth {
             peer: region.peers[0],
@@ -92,7 +93,7 @@ impl Plan {
         self.regions(store).into_iter().map(birth).collect()
     }
 
-    /// The plan an earlier start left in the data directory.
+    /// Loads the plan that an earlier start left in the data directory, if any.
     pub fn load(env: &dyn Env, dir: &Path) -> io::Result<Option<Plan>> {
         let path = dir.join(PLAN);
         if !env.exists(&path)? {
@@ -113,7 +114,7 @@ impl Plan {
         }
     }
 
-    /// Makes the plan durable in the data directory.
+    /// Persists the plan in the data directory.
     pub fn save(&self, env: &dyn Env, dir: &Path) -> io::Result<()> {
         let new = dir.join(PLAN_NEW);
         if env.exists(&new)? {
@@ -126,7 +127,7 @@ impl Plan {
         env.sync_dir(dir)
     }
 
-    /// Forgets the plan, durably.
+    /// Durably removes the plan from the data directory.
     pub fn remove(env: &dyn Env, dir: &Path) -> io::Result<()> {
         env.remove_file(&dir.join(PLAN))?;
         env.sync_dir(dir)

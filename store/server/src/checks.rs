@@ -1,10 +1,9 @@
-//! What every request must get right before it is served: store, peer, term, epoch, range.
+//! The checks that every request must pass before it is served: store, peer, term, epoch and range.
 //!
-//! The checks run on the store's own view of the region ([`Here`]) and say nothing about
-//! leadership in the sense of safety: a lease, a ReadIndex or a proposal does that. They exist to
-//! send an asker whose view is outdated to the right place at once, with all it needs to go on.
-//! The same epoch and range are checked again after the snapshot of a read and when a command is
-//! applied.
+//! The checks use the store's own view of the region ([`Here`]). They do not establish leadership
+//! for safety purposes; a lease, a ReadIndex or a proposal does that. Their purpose is to redirect
+//! a client with a stale view immediately, with all it needs to retry. Epoch and range are checked
+//! again after a read takes its snapshot and when a command is applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,109 +12,111 @@ use bytes::Bytes;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
-/// What a request says about where it is meant to go.
+/// The destination that a request is addressed to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Target {
     /// The region.
     pub region: GroupId,
-    /// The asker's epoch of it; only the version (the range) is compared.
+    /// The region epoch known to the client. Only its version, which tracks the range, is compared.
     pub epoch: RegionEpoch,
-    /// The peer it takes for the leader.
+    /// The peer that the client believes to be the leader.
     pub peer: PeerId,
     /// The store of that peer.
     pub store: StoreId,
-    /// The term it saw there; 0: it does not know.
+    /// The term known to the client, or 0 if unknown.
     pub term: Term,
 }
 
-/// A region as the store knows it.
+/// This store's view of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Here {
-    /// Range, epoch, peers.
+    /// The region's range, epoch and peers.
     pub state: Arc<RegionState>,
-    /// The peer that lives on this store.
+    /// The region's peer on this store.
     pub peer: PeerId,
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<PeerId>,
-    /// The term that is about.
+    /// The current term.
     pub term: Term,
 }
 
-/// Why a request cannot be served here and now. Nothing was applied.
+/// The reason this store cannot serve a request at present. Nothing was applied, except possibly
+/// for `Undetermined`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegionError {
-    /// The request was meant for another store; this address has changed hands.
+    /// The request was addressed to another store, which no longer has this address.
     StoreNotMatch {
-        /// Whom the request was meant for.
+        /// The store that the request was addressed to.
         asked: StoreId,
-        /// Who answers.
+        /// This store.
         here: StoreId,
     },
-    /// No peer of the region lives here.
+    /// The region has no peer on this store.
     RegionNotFound {
-        /// The region asked for.
+        /// The requested region.
         region: GroupId,
     },
-    /// Another peer of the region lives here than the one the request was meant for.
+    /// The request was addressed to a different peer of the region than the one on this store.
     PeerMismatch {
-        /// Whom the request was meant for.
+        /// The peer that the request was addressed to.
         asked: PeerId,
-        /// Who lives here.
+        /// The peer on this store.
         here: PeerId,
     },
-    /// Leadership has moved on by more than one term since the asker looked.
+    /// The client's term is more than one term behind.
     StaleCommand,
-    /// Somebody else leads, or nobody.
+    /// Another peer is the leader, or there is no leader.
     NotLeader {
         /// The region.
         region: GroupId,
-        /// The leader, only if it is certain as far as this peer can know.
+        /// The leader, if this peer reliably knows it.
         leader: Option<Peer>,
     },
-    /// The region was split or merged since the asker looked.
+    /// The client's epoch is stale: the region was split or merged.
     EpochNotMatch {
-        /// The regions that now stand where the asker's was, as far as known here.
+        /// The regions that currently cover the requested region's range, as far as this store
+        /// knows.
         regions: Vec<Arc<Region>>,
     },
-    /// The key lies outside the region.
+    /// The key is outside the region.
     KeyNotInRegion {
-        /// The key as the asker sent it.
+        /// The key as the client sent it.
         key: Bytes,
         /// The region.
         region: Arc<Region>,
     },
-    /// The region has not yet reached its replica count and acknowledges nothing (F4).
+    /// The region has not yet reached its replica count, so it acknowledges no writes (F4).
     NotOpen {
         /// The region.
         region: GroupId,
     },
-    /// Not now.
+    /// The store is temporarily overloaded.
     Busy {
-        /// What is short.
+        /// The resource that is exhausted.
         reason: &'static str,
-        /// When it may be worth trying again.
+        /// The suggested delay before a retry.
         wait: Duration,
     },
-    /// The disk is full: nothing is written until there is space again.
+    /// The disk is full. Writes are rejected until space is available.
     DiskFull {
         /// This store.
         store: StoreId,
     },
-    /// Refused before it was proposed, and not worth trying again as it is.
+    /// The request was rejected before it was proposed, and retrying it unchanged will not help.
     Refused {
-        /// One sentence.
+        /// The reason, as one sentence.
         reason: &'static str,
     },
-    /// Whether the command was or will be applied is not known.
+    /// The command may or may not have been applied, and may still be applied later.
     Undetermined {
-        /// One sentence.
+        /// The reason, as one sentence.
         reason: &'static str,
     },
 }
 
-/// Whether a request that only the leader may serve is at the right place.
+/// Checks that a leader-only request has reached the right peer.
 ///
-/// The order matters: the first thing that is wrong is the one that tells the asker most.
+/// The order of the checks matters: the first failure is the most informative one for the client.
 pub fn check_leader(
     target: &Target,
     store: StoreId,
@@ -154,8 +155,8 @@ pub fn check_leader(
     Ok(())
 }
 
-/// The same error, but names a leader only where its store is connected: clients turn to a leader
-/// that is named at once, and a dead one costs them one of their few tries.
+/// Removes the leader hint from an error if the leader's store is not connected. Clients follow a
+/// hint immediately, and a dead leader would cost them one of their few attempts.
 pub fn without_dead_leader(
     error: RegionError,
     is_connected: impl FnOnce(StoreId) -> bool,
@@ -218,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Each row: what differs from a request that is right, and the answer.
+    /// Each row holds a deviation from a valid request and the expected result.
     #[test]
     fn the_first_thing_that_is_wrong_is_told() {
         type Row = (

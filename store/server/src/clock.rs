@@ -1,9 +1,9 @@
-//! Placement's time, carried on by the monotonic clock of this machine.
+//! Placement time, extrapolated with this machine's monotonic clock.
 //!
-//! Each store heartbeat brings placement's time. Between heartbeats, and while placement cannot
-//! be reached, it goes on with the monotonic clock. It never goes back and never stands still: what is
-//! carried on ahead of placement's time goes a tenth slower until both agree. Wall clocks play no part
-//! (C3).
+//! Each store heartbeat returns the placement time. Between heartbeats, and while placement is
+//! unreachable, the time advances with the monotonic clock. It never goes backwards and never
+//! stops: if the extrapolated time is ahead of placement's, it runs a tenth slower until both
+//! agree. Wall clocks are not used (C3).
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use crate::value::PlacementTime;
 
-/// Time that is ahead of placement's goes by this part slower.
+/// A clock that is ahead of placement runs slower by one part in `SLEW`.
 const SLEW: u32 = 10;
 
-/// What a store knows of placement's time.
+/// A store's estimate of the placement time.
 #[derive(Debug, Default)]
 pub struct PlacementClock {
     observed: Mutex<Option<Observation>>,
@@ -22,11 +22,11 @@ pub struct PlacementClock {
 
 #[derive(Clone, Copy, Debug)]
 struct Observation {
-    /// What placement said.
+    /// The time that placement reported.
     time: PlacementTime,
-    /// When it said so, by the monotonic clock.
+    /// The monotonic time at which the report arrived.
     at: Duration,
-    /// How far the time that was given out then lay ahead of that.
+    /// The amount by which the extrapolated time was ahead of the reported time.
     ahead: Duration,
 }
 
@@ -40,8 +40,8 @@ impl Observation {
 }
 
 impl PlacementClock {
-    /// Takes note of what placement said in an answer that arrived at `now`. Zero means that
-    /// placement does not know the time either.
+    /// Records the time from a placement response that arrived at `now`. Zero means that placement
+    /// does not know the time either.
     pub fn observe(&self, time: PlacementTime, now: Duration) {
         if time == PlacementTime(0) {
             return;
@@ -55,7 +55,7 @@ impl PlacementClock {
         });
     }
 
-    /// Placement's time at `now`; zero while it is not known.
+    /// Returns the placement time at `now`, or zero if it is not yet known.
     pub fn at(&self, now: Duration) -> PlacementTime {
         let observed = *self.observed.lock();
         observed.map_or(PlacementTime(0), |observed| observed.carried_to(now))

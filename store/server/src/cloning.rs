@@ -1,7 +1,8 @@
-//! The data directory of a clone's store: hard links to the tables of a moment, and no log.
+//! Creates the data directory of a clone's store: hard links to the tables of a snapshot, and no
+//! log.
 //!
-//! The store keeps the regions that its parent led, each as their only peer. Their states stand in the file
-//! `INHERITED` until they are born, at its first start.
+//! The new store keeps the regions that its parent led, and holds the only peer of each. Their
+//! states are kept in the file `INHERITED` until the peers are created at the first start.
 
 use std::path::Path;
 
@@ -55,7 +56,7 @@ pub(crate) fn seed(
     write_checked(env.as_ref(), path, INHERITED, &text).map_err(Failure::storage)
 }
 
-/// The peers that a clone has yet to bring to life.
+/// Returns the peers that a clone still has to create.
 pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Failure> {
     let birth = |state: Vec<u8>| {
         let state = RegionState::decode(&Bytes::from(state)).ok()?;
@@ -76,7 +77,7 @@ pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Fa
         .transpose()
 }
 
-/// To be called once the births are durable.
+/// Removes the file `INHERITED`. Call this once the created peers are durable.
 pub(crate) fn forget_births(env: &dyn Env, dir: &Path) -> std::io::Result<()> {
     env.remove_file(&dir.join(INHERITED))?;
     env.sync_dir(dir)
@@ -104,7 +105,7 @@ fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<Region
     ))
 }
 
-/// All engine keys that are no data of these regions.
+/// Returns the engine key ranges that are outside these regions.
 fn outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
     let mut borders = vec![Bytes::from_static(&[0]), Bytes::from_static(&[u8::MAX])];
     borders.extend(

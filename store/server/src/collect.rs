@@ -1,13 +1,17 @@
-//! The history of transactional keys is let go when nobody can read it any more.
+//! Garbage collection of old versions of transactional keys.
 //!
-//! Placement says up to where: the *safe point*. Then, one after the other:
+//! Placement sets the *safe point*, before which history may be removed. Collection then proceeds
+//! in three steps:
 //!
-//! 1. The store that leads the first region looks for locks of transactions that began before the safe point, in all
-//!    regions, asks their primary keys what became of them, and carries that out. Transactions that are still open end
-//!    here: their reads could not be served any more either. Once none is left it tells placement.
-//! 2. Placement tells all stores that the history is *cleared*. Each raises the safe point of the regions that it leads,
-//!    in their logs, so that all replicas take the same records for gone.
-//! 3. Compactions drop those records. Long values stand beside them and are removed by a command.
+//! 1. The store that leads the first region scans all regions for locks of transactions that began
+//!    before the safe point, checks their status at their primary keys, and resolves them.
+//!    Transactions that are still open are rolled back, since their reads could no longer be served
+//!    either. Once no such lock is left, the store reports this to placement.
+//! 2. Placement notifies all stores that the history is *cleared*. Each store raises the safe point
+//!    of the regions it leads through their logs, so that all replicas treat the same records as
+//!    removed.
+//! 3. Compactions drop those records. Long values are stored separately and are removed by a
+//!    command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +33,16 @@ use crate::reporting::Reporting;
 use crate::space;
 use crate::value::PlacementTime;
 
-/// Locks that are looked at in one call.
+/// Maximum number of locks scanned in one call.
 const LOCKS_AT_ONCE: u32 = 256;
 
-/// Long values that one command removes.
+/// Maximum number of long values that one command removes.
 const BODIES_AT_ONCE: usize = 256;
 
-/// How long a call or a command may take.
+/// Timeout for one call or command.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Lets history go until it is told to stop.
+/// Collects garbage periodically until the store stops.
 pub async fn run(reporting: Reporting) {
     let platform = reporting.platform.as_ref();
     while !reporting.stop.is_requested() {
@@ -49,7 +53,7 @@ pub async fn run(reporting: Reporting) {
         }
         let (safe_point, cleared) = reporting.told.history();
         if safe_point > cleared.max(reporting.told.cleared_here()) && leads_the_first(platform) {
-            // What fails is tried again the next time.
+            // A failure is retried in the next round.
             if end_transactions(platform, safe_point).await.is_some() {
                 reporting.told.set_cleared_here(safe_point);
             }
@@ -62,13 +66,13 @@ pub async fn run(reporting: Reporting) {
     }
 }
 
-/// Whether the region with the first key is led here: of all stores one does.
+/// Returns whether this store leads the first region, which singles out one store in the cluster.
 pub(crate) fn leads_the_first(platform: &dyn Platform) -> bool {
     let first = platform.directory().find(b"");
     first.is_some_and(|entry| entry.view().leads)
 }
 
-/// Ends all transactions that began before the safe point. `None`: not all of them.
+/// Resolves all transactions that began before the safe point. Returns `None` if some remain.
 async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Option<()> {
     let mut start_key = Bytes::new();
     loop {
@@ -88,7 +92,7 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
         for lock in found.locks {
             end_one(platform, lock).await?;
         }
-        // The region says itself how far it goes: placement may not know yet that it was split.
+        // Resume at the key that the region returns, because placement may not yet know of a split.
         if found.resume_key.is_empty() {
             return Some(());
         }
@@ -140,7 +144,7 @@ async fn call_leader(
     platform.call_leader(key.clone(), call, deadline).await
 }
 
-/// Lets go what a region led here has from before this timestamp.
+/// Collects the garbage older than `cleared` in a region, if this store leads it.
 async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Timestamp) {
     let view = entry.view();
     let Some(state) = view.state.as_ref().filter(|_| view.leads) else {
@@ -162,14 +166,14 @@ async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Tim
             true => true,
             false => propose(platform.as_ref(), region, Operation::DropBodies(gone)).await,
         };
-        // What was refused is tried again the next time.
+        // A refused command is retried in the next round.
         if is_last || !is_done {
             return;
         }
     }
 }
 
-/// Looks at the data of a region, on a thread that may wait for the disk. `None`: it cannot be read now.
+/// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
 pub(crate) async fn look<T: Send + 'static>(
     platform: &Arc<dyn Platform>,
     region: &Region,
@@ -180,7 +184,7 @@ pub(crate) async fn look<T: Send + 'static>(
     found.ok()?.ok()
 }
 
-/// Whether a region has transactional keys, or records of transactions that were rolled back.
+/// Returns whether a region has transactional keys or rollback records.
 fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
     let snapshot = lsm.snapshot();
     for kind in [Kind::Newest, Kind::Past] {
@@ -193,7 +197,7 @@ fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
     Ok(false)
 }
 
-/// Where it stands which long values of a region nobody can read any more.
+/// Returns the keys of the records that mark a region's long values as obsolete at `cleared`.
 fn replaced_bodies(lsm: &Lsm, region: &Region, cleared: Timestamp) -> Result<Vec<Bytes>, LsmError> {
     let mut found = Vec::new();
     if let Some(range) = engine::region_range(Kind::Gone, &space::bounds(region)) {
@@ -207,7 +211,7 @@ fn replaced_bodies(lsm: &Lsm, region: &Region, cleared: Timestamp) -> Result<Vec
     Ok(found)
 }
 
-/// Whether a command of the store itself was applied.
+/// Proposes one of the store's own commands, and returns whether it was applied.
 pub(crate) async fn propose(
     platform: &dyn Platform,
     region: &Region,

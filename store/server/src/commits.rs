@@ -1,22 +1,22 @@
 //! Commits whose timestamps this store chooses.
 //!
-//! A transaction that commits in one phase or asynchronously draws no commit timestamp: the leader of its
-//! keys chooses one just before it proposes the command. Two things have to hold then. Whoever has read the
-//! keys without seeing the commit must have read at an earlier timestamp, so a chosen timestamp lies above
-//! every one that a reader has brought to this store. And whoever reads later, at the chosen timestamp or
-//! above it, must see the commit, so such a reader waits until the fate of the command is known, and takes
-//! its snapshot then.
+//! A transaction that commits in one phase or asynchronously gets no commit timestamp from
+//! placement. Instead, the leader of its keys chooses one just before it proposes the command. Two
+//! rules must then hold. First, a reader that did not see the commit must have read at an earlier
+//! timestamp, so the chosen timestamp is above every read timestamp this store has seen. Second, a
+//! later reader at or above the chosen timestamp must see the commit, so it waits for the command's
+//! outcome before taking its snapshot.
 //!
-//! [`OpenCommits`] makes each of the two one step: a reader raises the latest timestamp and finds the open
-//! commits of its keys; a commit enters its keys and gets a timestamp above the latest. Whoever comes second
-//! meets the first. A commit leaves when its command was applied, or can't be any more; the deadline of the
-//! client that asked for it plays no part.
+//! [`OpenCommits`] makes each side atomic. A reader raises the latest timestamp and finds the open
+//! commits on its keys. A commit registers its keys and gets a timestamp above the latest. The
+//! second to arrive therefore always sees the first. A commit is deregistered once its command is
+//! applied or can no longer be applied, regardless of the client's deadline.
 //!
-//! Readers whom an earlier leader has served, perhaps on another store, are not known here. They are taken
-//! care of in [`crate::timestamps`].
+//! Reads served by an earlier leader, possibly on another store, are not tracked here.
+//! [`crate::timestamps`] accounts for them.
 //!
-//! All of this is in memory, and may be lost at any moment: a commit whose store goes down is decided by the
-//! log, and whoever leads next has applied it before it serves a reader.
+//! All of this state is in memory and is safe to lose. If a store goes down, the log decides its
+//! commits, and the next leader applies them before it serves a read.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -31,14 +31,14 @@ use tokio::sync::watch;
 
 use crate::versions::KeyRange;
 
-/// Commits whose fate is open, and the latest timestamp that was brought to this store.
+/// The commits in flight, and the latest timestamp that this store has seen.
 #[derive(Debug, Default)]
 pub struct OpenCommits(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     latest: Timestamp,
-    /// By region, key, and a number of their own: one key may have several.
+    /// Open commits by region, key and commit number, since one key may have several.
     open: BTreeMap<(GroupId, Bytes, u64), Open>,
     last_number: u64,
 }
@@ -46,20 +46,20 @@ struct State {
 #[derive(Debug)]
 struct Open {
     timestamp: Timestamp,
-    /// Made by the first reader that waits. Its end wakes them all.
+    /// Created by the first reader that waits. Dropping it wakes all waiting readers.
     decided: Option<watch::Sender<()>>,
 }
 
-/// What a reader looks at.
+/// The keys that a reader accesses.
 #[derive(Clone, Debug)]
 pub enum Wanted {
-    /// Some keys.
+    /// A list of keys.
     Keys(Vec<Bytes>),
     /// All keys of a range.
     Range(KeyRange),
 }
 
-/// A commit that was entered; it leaves when this is dropped.
+/// A registered commit. Dropping it deregisters the commit.
 #[derive(Debug)]
 pub struct OpenCommit {
     commits: Arc<OpenCommits>,
@@ -69,25 +69,26 @@ pub struct OpenCommit {
     timestamp: Timestamp,
 }
 
-/// The fate of a commit that a reader has to wait for.
+/// The pending outcome of a commit that a reader must wait for.
 #[derive(Debug)]
 pub struct Fate(watch::Receiver<()>);
 
 impl OpenCommits {
-    /// The latest timestamp that was brought here.
+    /// Returns the latest timestamp that this store has seen.
     pub fn latest(&self) -> Timestamp {
         self.0.lock().latest
     }
 
-    /// Timestamps that are chosen from now on are later than this one, which placement has given out. One
-    /// that was computed must not be brought here: the next would be computed upon it, and so on, and
-    /// commits would outrun the timestamps of readers.
+    /// Ensures that timestamps chosen from now on are later than `drawn`, which must have been
+    /// allocated by placement. Never pass a computed timestamp: each would build on the previous
+    /// one, and commits would outrun the timestamps of readers.
     pub fn raise(&self, drawn: Timestamp) {
         let mut state = self.0.lock();
         state.latest = state.latest.max(drawn);
     }
 
-    /// A reader at this version comes. Returns what it has to wait for before it takes its snapshot.
+    /// Registers a read at `version`. Returns the commits that the reader must wait for before it
+    /// takes its snapshot.
     pub fn read(&self, region: GroupId, version: Timestamp, wanted: &Wanted) -> Vec<Fate> {
         let mut state = self.0.lock();
         if !planted(Mutant::ReadersUnnoticed) {
@@ -97,7 +98,7 @@ impl OpenCommits {
         if planted(Mutant::OpenCommitOverlooked) {
             return fates;
         }
-        // The keys of a commit leave together, so one channel serves for all that are met.
+        // All keys of a commit are deregistered together, so one channel per commit is enough.
         let mut channels = BTreeMap::new();
         let mut look = |first, last| {
             let open = state.open.range_mut((first, last));
@@ -129,7 +130,7 @@ impl OpenCommits {
         fates
     }
 
-    /// Enters a commit of some keys, and chooses its timestamp, `earliest` or later.
+    /// Registers a commit of `keys` and chooses its timestamp, which is at least `earliest`.
     pub fn enter(
         self: &Arc<Self>,
         region: GroupId,
@@ -162,7 +163,7 @@ impl OpenCommits {
 }
 
 impl OpenCommit {
-    /// The timestamp that was chosen.
+    /// Returns the chosen commit timestamp.
     pub fn timestamp(&self) -> Timestamp {
         self.timestamp
     }
@@ -178,9 +179,9 @@ impl Drop for OpenCommit {
 }
 
 impl Fate {
-    /// Waits until it is known, and what was written can be read.
+    /// Waits until the commit's outcome is known and its writes are readable.
     pub async fn known(mut self) {
-        // Nothing is ever sent; the sender goes with the commit.
+        // Nothing is ever sent; the sender is dropped with the commit.
         while self.0.changed().await.is_ok() {}
     }
 }

@@ -1,4 +1,5 @@
-//! Settings of a store: flag over environment (`TINYKV_<FLAG>`) over TOML file.
+//! A store's settings. A flag overrides the environment (`TINYKV_<FLAG>`), which overrides the TOML
+//! file.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,20 +16,20 @@ use tinykv_redis::Multi;
 
 use crate::load_split::watch::Thresholds;
 
-/// A store of TinyKV: keeps replicas of regions, answers TiKV's raw calls and its own.
+/// A TinyKV store: holds region replicas, and serves TiKV's API and TinyKV's own.
 ///
-/// A new store asks the placement driver for its identity and writes it into its data directory;
-/// from then on the directory belongs to that store and that cluster. While no placement driver
-/// can be reached, a store says so once in its log and keeps trying, twice a second, for as long
-/// as it runs: a new one does not serve before it has its identity; an old one serves the regions
-/// it already has, as far as it knows where the other stores are.
+/// A new store gets its identity from the placement driver and writes it to its data directory,
+/// which then belongs to that store and that cluster. If the placement driver is unreachable, the
+/// store logs this once and retries twice a second indefinitely. A new store serves nothing until
+/// it has its identity. An existing store keeps serving its regions, provided it knows the
+/// addresses of the other stores.
 ///
-/// Exit codes: 0 stopped in order, 2 wrong settings or an address in use, 3 a data directory that
-/// is locked, damaged, or another cluster's, 70 a panic, 74 the disk failed to make data durable.
+/// Exit codes: 0 clean shutdown; 2 invalid settings or an address in use; 3 the data directory is
+/// locked, damaged, or belongs to another cluster; 70 a panic; 74 the disk failed to persist data.
 #[derive(Parser, Clone, Debug, PartialEq, Eq)]
 #[command(name = "tinykv-store")]
 pub struct Settings {
-    /// Settings every process has.
+    /// Settings shared by all TinyKV processes.
     #[command(flatten)]
     pub common: CommonArgs,
 
@@ -43,7 +44,7 @@ pub struct Settings {
     /// Address to listen on for the Redis protocol, usually port 6380 [default: none]
     ///
     /// redis-cli and telnet can then read and write all keys of the cluster through this store.
-    /// Without certificates, every program that reaches the port can write.
+    /// Without certificates, any program that can reach the port can write.
     #[arg(long, value_name = "IP:PORT")]
     pub resp_addr: Option<SocketAddr>,
 
@@ -51,8 +52,8 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
     pub resp_flush: Switch,
 
-    /// How EXEC of the Redis protocol treats keys in several regions: `whole` locks them and
-    /// changes them as one; `by-region` makes the transaction atomic in each region only
+    /// Handling of a Redis EXEC with keys in several regions: `whole` locks them and changes them
+    /// atomically; `by-region` makes the transaction atomic only within each region
     #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = Multi::Whole)]
     pub resp_multi: Multi,
 
@@ -69,41 +70,42 @@ pub struct Settings {
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
-    /// Size on disk at which a region is split: bytes, or a number with KiB, MiB or GiB; 0: never
+    /// Split a region when it reaches this size on disk: bytes, or a number with KiB, MiB or GiB; 0
+    /// for never
     #[arg(long, value_name = "SIZE", default_value = "96MiB")]
     pub region_split_size: ByteSize,
 
-    /// Requests per second at which a region is split, once they last for five seconds and a split
-    /// would divide them; each key of a batch counts; 0: never
+    /// Split a region that serves this many requests per second for five seconds, if a split would
+    /// divide the load; each key of a batch counts as a request; 0 for never
     #[arg(long, value_name = "REQUESTS", default_value_t = 2500)]
     pub region_split_qps: u64,
 
-    /// Bytes read and written per second at which a region is split in the same way: bytes, or a
-    /// number with KiB, MiB or GiB; 0: never
+    /// Like --region-split-qps, but for bytes read and written per second: bytes, or a number with
+    /// KiB, MiB or GiB; 0 for never
     #[arg(long, value_name = "SIZE", default_value = "30MiB")]
     pub region_split_flow: ByteSize,
 
-    /// Seconds without a request after which a region hibernates: it sends no heartbeats until the
-    /// next request; 0: never
+    /// Seconds without a request after which a region hibernates and sends no heartbeats until its
+    /// next request; 0 for never
     #[arg(long, value_name = "SECONDS", default_value_t = 3)]
     pub hibernate_after_s: u32,
 
-    /// Whether leaders serve reads from a lease, without asking a majority
+    /// Whether leaders serve reads under a lease, without contacting a majority
     ///
-    /// A lease relies on the machine's clock. Use `off` if a hypervisor pauses machines without their
-    /// clocks noticing: each read then asks a majority first.
+    /// A lease relies on the machine's clock. Use `off` if a hypervisor can pause a machine
+    /// together with its clock; each read is then confirmed by a majority first.
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
     pub lease_reads: Switch,
 
-    /// Milliseconds from which a call is written to the log as slow
+    /// Log a call as slow if it takes at least this many milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub slow_log_ms: u64,
 
-    /// OpenTelemetry collector that gets traces of calls by gRPC, usually at port 4317 [default: none]
+    /// OpenTelemetry collector to send traces to over gRPC, usually port 4317 [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     pub otlp_endpoint: Option<Address>,
 
-    /// Trace one request in so many, and every slow one
+    /// Trace one in N requests, and all slow requests
     #[arg(long, value_name = "N", default_value = "100")]
     pub trace_one_in: std::num::NonZeroU64,
 
@@ -113,10 +115,10 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Checks what no single flag can check.
+    /// Validates the settings beyond what parsing the individual flags checks.
     ///
     /// # Errors
-    /// [`Failure::Configuration`] with one sentence.
+    /// Returns [`Failure::Configuration`] with a one-sentence explanation.
     pub fn validate(&self) -> Result<(), Failure> {
         let advertised = self.advertise_addr.as_ref().map(ToString::to_string);
         if let Some(address) = advertised.filter(|address| is_unspecified(address)) {
@@ -160,7 +162,7 @@ impl Settings {
         Ok(())
     }
 
-    /// From which load on a region is split.
+    /// Returns the load thresholds for splitting a region.
     pub fn load_thresholds(&self) -> Thresholds {
         Thresholds {
             requests_per_s: self.region_split_qps,
@@ -168,14 +170,16 @@ impl Settings {
         }
     }
 
-    /// After how many ticks of this length a region sleeps; `None` for never.
+    /// Returns the number of idle ticks of length `tick` after which a region hibernates, or `None`
+    /// for never.
     pub fn hibernate_after_ticks(&self, tick: Duration) -> Option<u32> {
         let after = Duration::from_secs(u64::from(self.hibernate_after_s));
         let ticks = after.as_millis() / tick.as_millis().max(1);
         (ticks > 0).then(|| u32::try_from(ticks).unwrap_or(u32::MAX))
     }
 
-    /// How others reach a store that listens on `bound` (the address with its real port).
+    /// Returns the address to advertise for a store that listens on `bound` (the address with its
+    /// actual port).
     pub fn advertised(&self, bound: SocketAddr) -> String {
         match &self.advertise_addr {
             Some(address) => address.to_string(),
@@ -187,29 +191,30 @@ impl Settings {
 /// A setting that is on or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Switch {
-    /// Do it.
+    /// Enabled.
     On,
-    /// Leave it.
+    /// Disabled.
     Off,
 }
 
-/// An address by which others reach this store. Not of placement, so its errors do not fit.
+/// Parses the advertised address. Replaces the parser's own errors, which refer to placement
+/// addresses.
 fn advertised_address(text: &str) -> Result<Address, String> {
     text.parse().map_err(|_| "expected HOST:PORT".to_owned())
 }
 
-/// The smallest size at which regions are split: below, splits would cost more than they are worth.
+/// Minimum split size in bytes. Splitting smaller regions would cost more than it gains.
 const SPLIT_SIZE_MIN: u64 = 64 << 10;
-/// The smallest loads at which regions are split: any store serves as much of one region.
+/// Minimum load thresholds for splitting. Any store can serve this much load in one region.
 const SPLIT_QPS_MIN: u64 = 50;
 const SPLIT_FLOW_MIN: u64 = 64 << 10;
 
 /// One `key=value` of `--labels`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
-    /// What the label tells, for example `zone`.
+    /// The label's name, for example `zone`.
     pub key: String,
-    /// What it says of this store.
+    /// The label's value for this store.
     pub value: String,
 }
 

@@ -1,8 +1,9 @@
-//! Pessimistic transactions that wait for each other do so for ever, or until their clients lose patience.
+//! Deadlock detection for pessimistic transactions, which would otherwise wait for each other until
+//! their clients time out.
 //!
-//! No store sees that alone, so each tells placement who waits there for whom: ten times a second while anybody waits,
-//! and once more when nobody does. Placement says who has to give up. Without it, waits end by themselves after a
-//! second.
+//! No single store can see a deadlock, so each reports its lock waits to placement: ten times a
+//! second while there are any, and once more after the last one ends. Placement decides which
+//! transaction must abort. If placement is unavailable, waits time out after a second.
 
 use std::time::Duration;
 
@@ -12,19 +13,19 @@ use tinykv_transaction::Timestamp;
 use crate::lock_waits::LockWait;
 use crate::reporting::Reporting;
 
-/// Time between two reports.
+/// Interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A wait is reported once it has lasted so long: most end sooner.
+/// Minimum age of a wait before it is reported. Most waits end sooner.
 const WAIT_MIN: Duration = Duration::from_millis(50);
 
-/// Waits in one report, as placement takes them.
+/// Maximum number of waits that placement accepts in one report.
 const WAITS_MAX: usize = 1_000;
 
-/// Has deadlocks ended until it is told to stop.
+/// Reports lock waits and breaks deadlocks until the store stops.
 pub async fn run(reporting: Reporting) {
     let (platform, waits) = (reporting.platform.as_ref(), &reporting.lock_waits);
-    // Whether placement has answered the last report, and whether that had any waits.
+    // Whether placement answered the last report, and whether that report contained any waits.
     let (mut follows, mut has_told) = (false, false);
     loop {
         if waits.is_empty() && !has_told {
@@ -50,7 +51,7 @@ pub async fn run(reporting: Reporting) {
             follows,
             waits: lasting.iter().map(to_proto).collect(),
         };
-        // After a failure the next report begins anew, with whatever member leads placement by then.
+        // After a failure, the next report starts a new sequence with the current placement leader.
         let found = platform.report_lock_waits(report).await;
         follows = found.is_ok();
         for deadlock in found.unwrap_or_default() {

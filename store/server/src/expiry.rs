@@ -1,19 +1,19 @@
-//! What has expired leaves the disk.
+//! Removal of expired values from disk.
 //!
-//! Readers hide what has expired, so nothing depends on when, or whether, it leaves. It leaves in
-//! compactions, on each store by itself. But a command that reads must find the same on all
-//! replicas, now and when the log is replayed after a crash, so a value may leave only if no command
-//! that is still to be applied can find it alive. A region's time never goes back, and commands
-//! that come after a moment of it are applied at that moment or later. Those that a crash could
-//! bring back come after what is flushed. Hence the cutoff of a region is its time **as flushed**.
+//! Readers hide expired values, so correctness does not depend on when or whether they are removed.
+//! Each store drops them independently during compaction. However, a command that reads must see
+//! the same data on all replicas, including when the log is replayed after a crash. A value may
+//! therefore be dropped only if no command that is still to be applied can find it unexpired. A
+//! region's time never decreases, and a crash replays only commands after the flushed state. Hence
+//! a region's cutoff is its time **as flushed**.
 //!
-//! The records of regions in the tables are the whole truth about that, those of peers that were
-//! removed from here included: each says that at this time its range was a region of its own, and
-//! every region that has held those keys since has inherited that time, by splits, by merges (which
-//! keep the later one) and by snapshots.
+//! The region records in the tables fully determine the cutoffs, including the records of peers
+//! that were removed from this store. Each record shows that its range was one region at that time.
+//! Every region that has held those keys since has inherited that time through splits, merges
+//! (which keep the later time) and snapshots.
 //!
-//! Two things happen now and then, for regions where something can expire and nobody comes by: their
-//! leaders move the time, and every table is compacted once more.
+//! Two periodic tasks handle idle regions with expiring values: their leaders advance the time, and
+//! every table is compacted again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -35,22 +35,22 @@ use crate::reporting::Reporting;
 use crate::space;
 use crate::value::{PlacementTime, StoredValue};
 
-/// How often cutoffs are read anew.
+/// Interval at which the cutoffs are reloaded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// How often leaders move the time of regions in which something may expire.
+/// Interval at which leaders advance the time of regions that may hold expiring values.
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(3600);
-/// How often every table is compacted once more.
+/// Interval at which every table is compacted again.
 const REVISIT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// How long moving a region's time may take.
+/// Timeout for advancing a region's time.
 const ADVANCE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Up to when values may have expired to leave, and up to where the history of transactional keys, range by
-/// range. Where ranges overlap, some of what could leave stays.
+/// The cutoffs of each key range: the time up to which expired values may be dropped, and the safe
+/// point for transactional keys. Overlapping ranges cause some droppable data to be kept.
 #[derive(Debug, Default)]
 struct Cutoffs {
-    /// By first key: the end, and the state of the region.
+    /// Maps the first key of each range to its end and its region's state.
     ranges: BTreeMap<Bytes, (Bytes, MachineState)>,
-    /// The regions in which something may expire.
+    /// The regions that may hold expiring values.
     regions: Vec<GroupId>,
 }
 
@@ -63,7 +63,8 @@ impl Cutoffs {
             let Some(group) = space::region_of_state(iter.key()) else {
                 continue;
             };
-            // What cannot be read lets nothing go; whoever needs it says so.
+            // An undecodable state allows nothing to be dropped. The code that needs it reports the
+            // error.
             let Ok(state) = RegionState::decode(&iter.value()) else {
                 continue;
             };
@@ -88,17 +89,17 @@ impl Cutoffs {
     }
 }
 
-/// Lets expired values go in compactions.
+/// A compaction filter that drops expired values and obsolete versions.
 #[derive(Debug, Default)]
 pub struct Expiry {
     cutoffs: RwLock<Arc<Cutoffs>>,
 }
 
 impl Expiry {
-    /// Reads the cutoffs anew: what the tables say by now.
+    /// Reloads the cutoffs from the flushed tables.
     ///
     /// # Errors
-    /// I/O and damage of the tables; the cutoffs stay as they were.
+    /// Fails on an I/O error or a corrupt table, and leaves the cutoffs unchanged.
     pub fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
         let cutoffs = Cutoffs::gather(&match planted(Mutant::CollectedBeforeFlushed) {
             false => lsm.flushed_snapshot(),
@@ -108,7 +109,7 @@ impl Expiry {
         Ok(())
     }
 
-    /// The regions of this store in which something may expire.
+    /// Returns this store's regions that may hold expiring values.
     fn regions(&self) -> Vec<GroupId> {
         self.cutoffs.read().regions.clone()
     }
@@ -128,14 +129,14 @@ impl CompactionFilter for Expiry {
     }
 }
 
-/// The options of an engine whose compactions ask `expiry`.
+/// Returns engine options that use `expiry` as the compaction filter.
 pub fn engine_options(expiry: &Arc<Expiry>) -> EngineOptions {
     let mut options = EngineOptions::default();
     options.lsm.compaction_filter = Some(Arc::<Expiry>::clone(expiry));
     options
 }
 
-/// Keeps the cutoffs up to date until it is told to stop.
+/// Keeps the cutoffs up to date until the store stops.
 pub async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
     let platform = reporting.platform.as_ref();
     let (mut advanced, mut revisited) = (platform.now(), platform.now());
@@ -143,7 +144,7 @@ pub async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
         let (filter, lsm) = (Arc::clone(&expiry), platform.lsm().clone());
         match platform.on_pool(move || filter.refresh(&lsm)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!("expired values stay for now: {error}"),
+            Ok(Err(error)) => tracing::warn!("cannot remove expired values for now: {error}"),
             Err(_closed) => return,
         }
         let (now, regions) = (platform.now(), expiry.regions());
@@ -165,7 +166,7 @@ pub async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
     }
 }
 
-/// Moves the time of a region that is led here; another try comes an hour later.
+/// Advances a region's time if this store leads it. The next attempt is an hour later.
 async fn move_time(reporting: &Reporting, group: GroupId) {
     let platform = reporting.platform.as_ref();
     let led = platform.directory().group(group).and_then(|entry| {

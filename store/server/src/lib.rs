@@ -1,40 +1,46 @@
-//! The store of TinyKV: keeps replicas of regions, answers TiKV's calls and its own, does what
-//! the placement driver orders.
+//! The TinyKV store. It holds region replicas, serves TiKV's API and TinyKV's own, and executes the
+//! placement driver's orders.
 //!
-//! # From the core outwards
+//! # Modules, from the core outwards
 //!
-//! * [`space`], and the crate [`command`] with its [`value`]s: keys, values and commands as bytes. Keys
-//!   and bounds are encoded and compared by `tinykv-keys` alone.
-//! * [`machine`]: what commands do. Pure; runs under the driver of `tinykv-replica`.
-//! * [`limits`], [`checks`], [`outcome`]: what is refused, and what an asker is told then. Pure.
-//! * [`raw`]: requests become commands, snapshots become answers. [`versions`]: the same answers for
-//!   transactions, which `tinykv-transaction` decides about.
-//! * [`admission`], [`service`]: the calls of clients. Messages of the wire stop here.
-//! * `raw_locks`: transactions on raw keys of several regions.
-//! * `own_regions`: what the server for Redis's clients, `tinykv-redis`, is told by its own store.
-//! * `activity`: latencies, the slow log and traces of calls. `watchers`: streams of the writes to a range.
-//! * `backups`, `cloning`: the coordination of backups and their schedule; the directories of clones.
-//! * [`check`]: whether all replicas of a region hold the same.
-//! * [`expiry`]: expired values leave the disk.
-//! * [`splitting`], [`load_split`]: regions led here are cut, when asked to, when they are large, or
-//!   when they are busy.
-//! * [`bootstrap`], [`placement`], [`reporting`]: the link to the placement driver, both ways.
-//! * [`platform`]: what service, reporting and splitting run on, in a process or in the simulator.
-//! * [`offline`]: reading the data directory of a store that does not run.
-//! * [`config`] and [`main()`]: a process of it.
+//! * [`space`], and the crate [`command`] with its [`value`]s: the byte encodings of keys, values
+//!   and commands. Only `tinykv-keys` encodes and compares keys and bounds.
+//! * [`machine`]: applies commands. Pure; runs under the driver of `tinykv-replica`.
+//! * [`limits`], [`checks`], [`outcome`]: request validation and the errors returned to clients.
+//!   Pure.
+//! * [`raw`]: turns raw requests into commands and snapshots into responses. [`versions`]: serves
+//!   transactional reads, using the rules in `tinykv-transaction`.
+//! * [`admission`], [`service`]: serve client calls. Wire messages go no further than this layer.
+//! * `raw_locks`: cross-region transactions on raw keys.
+//! * `own_regions`: gives the Redis server, `tinykv-redis`, access to its own store's regions.
+//! * `activity`: latencies, the slow log and traces of calls. `watchers`: streams of the writes to
+//!   a range.
+//! * `backups`, `cloning`: coordinate and schedule backups; create the directories of clones.
+//! * [`check`]: verifies that all replicas of a region hold the same data.
+//! * [`expiry`]: removes expired values from disk.
+//! * [`splitting`], [`load_split`]: split the regions that this store leads, on request, by size or
+//!   by load.
+//! * [`bootstrap`], [`placement`], [`reporting`]: communicate with the placement driver in both
+//!   directions.
+//! * [`platform`]: the runtime for the service, reporting and splitting, in a process or in the
+//!   simulator.
+//! * [`offline`]: reads a stopped store's data directory.
+//! * [`config`] and [`main()`]: the store process.
 //!
-//! # What holds
+//! # Invariants
 //!
-//! * A write is decided when it is applied, from what all replicas share: never from a clock, a
-//!   setting or a read at propose.
-//! * A value is gone once the region's replicated time has reached its expiry, and for nobody
-//!   earlier: a reader whose own clock is ahead moves the region's time first.
-//! * A read is served from a snapshot: taken before the lease is checked that it rests on, or after
-//!   a confirmed index is applied. Epoch and range are checked after the snapshot either way.
-//! * What is refused was not applied and never will be; what may have been applied is told as
-//!   undetermined, and nothing is proposed after the asker's deadline.
-//! * Limits: bytes of commands under way ([`tinykv_node::memory::Shares`]), of keys, values,
-//!   commands and answers ([`limits`]); above, requests wait shortly and are then refused.
+//! * A write is decided at apply time from state that all replicas share, never from a clock, a
+//!   setting or a read at proposal time.
+//! * A value expires once the region's replicated time reaches its expiry, and no reader sees it
+//!   expire earlier. A reader whose own clock is ahead first advances the region's time.
+//! * A read is served from a snapshot, taken either before the lease is checked or after a
+//!   confirmed read index is applied. In both cases, epoch and range are checked after the
+//!   snapshot.
+//! * A refused request was not applied and never will be. A request that may have been applied is
+//!   reported as undetermined. Nothing is proposed after the client's deadline.
+//! * The bytes of commands in flight ([`tinykv_node::memory::Shares`]) and the sizes of keys,
+//!   values, commands and responses ([`limits`]) are limited. At a limit, requests wait briefly and
+//!   are then refused.
 
 pub use tinykv_command::{self as command, value};
 

@@ -1,4 +1,4 @@
-//! What a request may ask for, and the sentences that refuse what it may not.
+//! Request limits, and the errors for requests that exceed them.
 //!
 //! Every check here happens before anything is proposed or read, so a refusal always means
 //! "definitely not applied".
@@ -10,26 +10,28 @@ pub use tinykv_command::limits::{
 use tinykv_keys::LimitError;
 use tinykv_transaction::Timestamp;
 
-/// Longest bound of a range in bytes. Bounds of regions may be encodings, and so longer than keys.
+/// Maximum length of a range bound in bytes. Region bounds may be encoded keys, which are longer
+/// than user keys.
 pub const BOUND_BYTES_MAX: usize = 128 << 10;
 
-/// Most keys in the answer to one scan. A scan that finds more is refused, because clients take an answer with
-/// fewer keys than they asked for as the end of the region.
+/// Maximum number of keys in one scan response. A scan that finds more is refused, because clients
+/// treat a response with fewer keys than requested as the end of the region.
 pub const SCAN_KEYS_MAX: usize = 262_144;
 
-/// Most keys one counted removal takes: their values are read when it is applied.
+/// Maximum number of keys in one counted removal, which reads each value at apply time.
 pub const REMOVE_KEYS_MAX: usize = 1024;
 
-/// Most keys that a transaction locks in one request: each of them is looked up when it is applied.
+/// Maximum number of keys that a transaction locks in one request. Each key is looked up at apply
+/// time.
 pub const LOCKS_MAX: usize = 16_384;
 
-/// Most ranges one request names: each costs a seek in every table.
+/// Maximum number of ranges in one request. Each range costs a seek in every table.
 pub const RANGES_MAX: usize = 4096;
 
-/// Why a request is refused whatever the state of the store.
+/// The reason a request is refused regardless of the store's state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// A key or value of a length that is not allowed.
+    /// A key or value has an invalid length.
     #[error(transparent)]
     Limit(#[from] LimitError),
     /// See [`BOUND_BYTES_MAX`].
@@ -44,22 +46,22 @@ pub enum Refused {
     /// See [`SCAN_KEYS_MAX`].
     #[error("the scan finds more than {SCAN_KEYS_MAX} keys in one region; give it a lower limit")]
     ScanTooLong,
-    /// Raw calls know one column family.
+    /// The column family does not exist; raw calls support only one.
     #[error("column family `{0}` does not exist; raw calls know `default` (or an empty name)")]
     ColumnFamily(String),
-    /// A range whose end is below its start.
+    /// The range's end is below its start.
     #[error("the range ends before it starts")]
     RangeEmpty,
-    /// A time to live that does not fit into milliseconds.
+    /// A time to live in seconds is too large to convert to milliseconds.
     #[error("a time to live of {0} seconds is too long")]
     TtlTooLong(u64),
     /// See [`TTL_MS_MAX`].
     #[error("a time to live of {0} milliseconds is too long; {TTL_MS_MAX} are allowed")]
     TtlMsTooLong(u64),
-    /// A time to live beside the wish to keep the one there is.
+    /// The request gives a time to live and also asks to keep the current expiry.
     #[error("a time to live of {0} milliseconds makes no sense when the expiry is to be kept")]
     TtlAndKept(u64),
-    /// A condition of a newer client.
+    /// The put condition is unknown, probably from a newer client.
     #[error("condition {0} of the put is unknown; 0 always, 1 if absent, 2 if present")]
     Condition(i32),
     /// See [`REMOVE_KEYS_MAX`].
@@ -68,15 +70,16 @@ pub enum Refused {
     /// See [`TRANSACTION_STEPS_MAX`].
     #[error("the transaction has {0} steps, {TRANSACTION_STEPS_MAX} are allowed")]
     TooManySteps(usize),
-    /// The stores of an older release could not read it.
+    /// The request needs a newer cluster version, because stores of an older release could not
+    /// decode it.
     #[error(
         "this needs cluster version {needed}, and {in_force} is in force: once all processes have \
-         the new release, say `tinykv-ctl config set cluster_version {needed}`"
+         the new release, run `tinykv-ctl config set cluster_version {needed}`"
     )]
     ClusterVersion {
-        /// The first that allows it.
+        /// The first cluster version that allows the request.
         needed: u32,
-        /// The present one.
+        /// The current cluster version.
         in_force: u32,
     },
     /// See [`crate::command::CommandError`].
@@ -85,47 +88,48 @@ pub enum Refused {
     /// See [`RANGES_MAX`].
     #[error("the request names {0} ranges, {RANGES_MAX} are allowed; send it in parts")]
     TooManyRanges(usize),
-    /// A checksum of a newer client.
+    /// The checksum algorithm is unknown, probably from a newer client.
     #[error("checksum algorithm {0} is unknown; 0 is CRC-64 of each pair, combined by xor")]
     ChecksumAlgorithm(i32),
-    /// Time-to-live lists must be parallel to the pairs.
+    /// The number of times to live does not match the number of pairs.
     #[error("{ttls} times to live for {pairs} pairs; give none, one, or one for each pair")]
     TtlCount {
-        /// How many were given.
+        /// The number of times to live given.
         ttls: usize,
-        /// How many would be right.
+        /// The number of pairs.
         pairs: usize,
     },
     /// The keyspace prefix that a V2 key must have is missing.
     #[error("a key of API version 2 starts with `r` and three bytes of keyspace id")]
     KeyspacePrefix,
-    /// The same for the keys of transactions.
+    /// A transactional V2 key lacks its keyspace prefix.
     #[error("a transaction's key of API version 2 starts with `x` and three bytes of keyspace id")]
     TransactionPrefix,
     /// See [`LOCKS_MAX`].
     #[error("the request locks {0} keys, {LOCKS_MAX} are allowed; send it in parts")]
     TooManyLocks(usize),
-    /// A part of TiKV's protocol for transactions.
+    /// The request uses an unsupported part of TiKV's transaction protocol.
     #[error("TinyKV does not serve {0}")]
     NotServed(&'static str),
-    /// The place of a backup cannot be used, or a file in it.
+    /// A backup's location, or a file in it, cannot be used.
     #[error(transparent)]
     Backup(#[from] tinykv_backup::Error),
     /// See [`crate::raw::read::Unanswered::BelowSafePoint`].
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,
-    /// No leader of its region answered in time.
-    #[error("the range is gone only up to {0:?}: the next region does not answer; try again")]
+    /// The range was destroyed only up to this key, because the next region's leader did not
+    /// respond in time.
+    #[error("the range was deleted only up to {0:?}: the next region does not answer; try again")]
     NotDestroyed(Bytes),
-    /// Placement has not given it out.
+    /// Placement has not yet allocated this timestamp.
     #[error("timestamp {0} is from the future")]
     FromTheFuture(Timestamp),
-    /// API versions other than V1 and V2.
+    /// The API version is neither V1 nor V2.
     #[error("API version {0} is not supported; raw calls know V1 and V2")]
     ApiVersion(i32),
 }
 
-/// The only column family there is has two names.
+/// Checks that `name` is one of the two names of the only column family.
 pub fn check_column_family(name: &str) -> Result<(), Refused> {
     match name {
         "" | "default" => Ok(()),
@@ -146,17 +150,17 @@ pub fn check_scan(limit: u32, found: usize) -> Result<(), Refused> {
     }
 }
 
-/// A key as the user knows it, without prefix.
+/// Checks the length of a user key, given without a prefix.
 pub fn check_key(key: &[u8]) -> Result<(), Refused> {
     Ok(tinykv_keys::check_key(key)?)
 }
 
-/// A value as the user knows it.
+/// Checks the length of a user value.
 pub fn check_value(value: &[u8]) -> Result<(), Refused> {
     Ok(tinykv_keys::check_value(value)?)
 }
 
-/// Seconds of a request as milliseconds of a command; 0 stays "for ever".
+/// Converts a request's time to live from seconds to milliseconds. Zero still means no expiry.
 pub fn ttl_ms(seconds: u64) -> Result<u64, Refused> {
     seconds
         .checked_mul(1000)
@@ -172,8 +176,9 @@ pub fn check_ttl_ms(ms: u64) -> Result<u64, Refused> {
     }
 }
 
-/// The times to live of a batch, in milliseconds, one for each pair. `ttls` holds none, one for
-/// all, or one for each; `legacy` is the older field for all, used when `ttls` is empty.
+/// Returns one time to live per pair of a batch, in milliseconds. `ttls` is empty, or holds one
+/// entry for all pairs, or one per pair. `legacy` is the older field for all pairs, used when
+/// `ttls` is empty.
 pub fn batch_ttls_ms(ttls: &[u64], legacy: u64, pairs: usize) -> Result<Vec<u64>, Refused> {
     match ttls {
         [] => Ok(vec![ttl_ms(legacy)?; pairs]),

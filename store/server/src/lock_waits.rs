@@ -1,10 +1,10 @@
-//! Who waits for a locked key.
+//! Queues of transactions that wait for locked keys.
 //!
-//! A pessimistic transaction that wants a key which another one has waits here until it is its turn: the
-//! oldest transaction first, so that none waits for ever. Only the first one is woken when a lock is released.
-//! It may be woken for nothing, or not at all, if the lock was released elsewhere: so waiters look again by
-//! themselves now and then, and nothing is lost with what stands here. A wait also ends when it turns out to be part
-//! of a [deadlock](crate::deadlocks).
+//! A pessimistic transaction waits here for a key that another transaction has locked. The oldest
+//! transaction goes first, so none starves, and releasing a lock wakes only the first waiter. A
+//! wakeup may be spurious, or may be missed if the lock was released on another store. Waiters
+//! therefore also retry periodically, and this state is safe to lose. A wait also ends when it is
+//! found to be part of a [deadlock](crate::deadlocks).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,25 +15,26 @@ use parking_lot::Mutex;
 use tinykv_transaction::Timestamp;
 use tokio::sync::Notify;
 
-/// A key, a transaction that waits for it, and a number, as a transaction may ask twice.
+/// A position in the queues: the key, the waiting transaction, and a sequence number, since a
+/// transaction may request a key twice.
 type Place = (Bytes, Timestamp, u64);
 
 /// A transaction that waits for another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockWait {
-    /// The start of the transaction that waits.
+    /// The start timestamp of the waiting transaction.
     pub waiter: Timestamp,
-    /// The start of the transaction that has the key.
+    /// The start timestamp of the transaction that holds the lock.
     pub holder: Timestamp,
     /// The locked key.
     pub key: Bytes,
 }
 
-/// All who wait on this store.
+/// All lock waits on this store.
 #[derive(Debug, Default)]
 pub struct LockWaits {
     state: Mutex<State>,
-    /// Tells that the first one has come.
+    /// Notified when a transaction starts to wait.
     entered: Notify,
 }
 
@@ -46,14 +47,14 @@ struct State {
 #[derive(Debug)]
 struct Waiter {
     wake: Arc<Notify>,
-    /// The transaction that had the key at the last look, and since when.
+    /// The transaction that held the lock at the last attempt. `since` is when it was first seen.
     holder: Timestamp,
     since: Duration,
-    /// Who waits for whom, if this one has to give up.
+    /// The cycle of waits, if this waiter must abort because of a deadlock.
     deadlock: Vec<LockWait>,
 }
 
-/// A place in the queue for a key. Who leaves it wakes the next.
+/// A place in the queue for a key. Dropping it wakes the next waiter.
 #[derive(Debug)]
 pub struct Turn {
     waits: Arc<LockWaits>,
@@ -62,7 +63,7 @@ pub struct Turn {
 }
 
 impl LockWaits {
-    /// Queues a transaction, by its start, for a key that another one has.
+    /// Queues a transaction for a locked key, ordered by its start timestamp.
     pub fn enter(self: &Arc<Self>, wait: LockWait, now: Duration) -> Turn {
         let wake = Arc::new(Notify::new());
         let mut state = self.state.lock();
@@ -84,17 +85,18 @@ impl LockWaits {
         }
     }
 
-    /// Whether nobody waits.
+    /// Returns whether no transaction is waiting.
     pub fn is_empty(&self) -> bool {
         self.state.lock().waiting.is_empty()
     }
 
-    /// Resolves once a transaction has come to wait. For one task alone.
+    /// Resolves once a transaction has started to wait. Only one task may await this.
     pub async fn entered(&self) {
         self.entered.notified().await;
     }
 
-    /// Waits for one holder that began before `begun`, so many at most.
+    /// Returns up to `count_max` waits that have been blocked by the same holder since `begun` or
+    /// earlier.
     pub fn lasting(&self, begun: Duration, count_max: usize) -> Vec<LockWait> {
         let state = self.state.lock();
         let lasting = state.waiting.iter().filter(|(_, it)| it.since <= begun);
@@ -106,7 +108,8 @@ impl LockWaits {
         waits.take(count_max).collect()
     }
 
-    /// Ends the first of these waits, if it is still there. The others are why.
+    /// Aborts the first wait of a deadlock cycle, if it still exists. The other waits are passed to
+    /// it as the cause.
     pub fn on_deadlock(&self, deadlock: &[LockWait]) {
         let Some(first) = deadlock.first() else {
             return;
@@ -120,7 +123,7 @@ impl LockWaits {
         }
     }
 
-    /// Some keys may be free now.
+    /// Wakes the first waiter on each of these keys, which may have been released.
     pub fn on_released<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
         let state = self.state.lock();
         if state.waiting.is_empty() {
@@ -144,12 +147,12 @@ impl Turn {
         self.wake.notified().await;
     }
 
-    /// The key.
+    /// Returns the key that is being waited for.
     pub fn key(&self) -> &Bytes {
         &self.place.0
     }
 
-    /// This transaction has the key.
+    /// Records that `holder` currently holds the lock.
     pub fn on_held(&self, holder: Timestamp, now: Duration) {
         let mut state = self.waits.state.lock();
         if let Some(waiter) = state.waiting.get_mut(&self.place)
@@ -159,7 +162,8 @@ impl Turn {
         }
     }
 
-    /// Who waits for whom, if this transaction has to give up. Empty: it may go on.
+    /// Returns the deadlock cycle if this transaction must abort, or an empty list if it may keep
+    /// waiting.
     pub fn deadlock(&self) -> Vec<LockWait> {
         let state = self.waits.state.lock();
         let waiter = state.waiting.get(&self.place);

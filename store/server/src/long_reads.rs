@@ -1,8 +1,8 @@
-//! Readers of the past hold the history that they read.
+//! Protects the history that long-running readers need from garbage collection.
 //!
-//! A backup or a large report reads everything as of one moment, however long that takes, and would fail once the
-//! history of that moment is let go. So each store tells placement how far back it was read lately. Ordinary
-//! transactions are over sooner, and do not count.
+//! A backup or a large report reads everything at one timestamp, however long that takes, and would
+//! fail if that history were collected. Each store therefore reports its oldest recent read
+//! timestamp to placement. Ordinary transactions finish sooner and are not tracked.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use tinykv_transaction::Timestamp;
 
 use crate::value::PlacementTime;
 
-/// Only what is older counts.
+/// Minimum age of a read timestamp for it to be tracked, in milliseconds.
 const AGE_MS_MIN: u64 = 60_000;
 
-/// A moment is held for so long after the last read of it, and up to twice that.
+/// A timestamp stays protected for one to two of these periods after its last read.
 const PERIOD: Duration = Duration::from_secs(300);
 
-/// How far back was read in this period and in the one before it.
+/// The oldest read timestamps of the current and the previous period.
 #[derive(Debug, Default)]
 pub struct LongReads(Mutex<Periods>);
 
 #[derive(Debug, Default)]
 struct Periods {
-    /// The present one, counted from the start of the clock.
+    /// The number of the current period, counted from the start of the clock.
     number: u64,
-    /// The earliest times in milliseconds.
+    /// The oldest read time of the current period, in milliseconds.
     present: Option<u64>,
     previous: Option<u64>,
 }
 
 impl LongReads {
-    /// Something is read as of this version.
+    /// Records a read at `version`.
     pub fn on_read(&self, version: Timestamp, time: PlacementTime, now: Duration) {
         let read_ms = version.physical_ms();
         if version.is_point() && read_ms + AGE_MS_MIN < time.0 {
@@ -42,7 +42,7 @@ impl LongReads {
         }
     }
 
-    /// The earliest time that was read lately, in milliseconds.
+    /// Returns the oldest recently read time, in milliseconds.
     pub fn earliest_ms(&self, now: Duration) -> Option<u64> {
         let mut periods = self.0.lock();
         periods.turn(now);

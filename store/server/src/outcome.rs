@@ -1,4 +1,4 @@
-//! What a refusal or doubt of the replica means to whoever asked.
+//! Converts a replica's refusals and undetermined outcomes into errors for clients.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use tinykv_replica::{BusyReason, Doubt, Refusal};
 use crate::checks::{RegionError, Target};
 use crate::raw::read::Unanswered;
 
-/// When it may be worth trying again a read for which the machine lacked something.
+/// Suggested retry delay for a read that failed for lack of system resources.
 const SHORTAGE_WAIT: Duration = Duration::from_millis(50);
 
-/// The error that tells an asker of `target` what to do about a refusal.
+/// Converts a replica's refusal into a region error for a request addressed to `target`.
 ///
-/// States that pass within an election (a leader that is not ready, one that hands over, a replica
-/// that begins or ends) are told as "not leader, nobody known": clients back off shortly and look
-/// again, while a busy server goes straight to the user of some of them.
+/// States that last no longer than an election (a leader that is not ready or is transferring
+/// leadership, a replica that is starting or stopping) are reported as "not leader" without a hint.
+/// Clients then back off briefly and retry, whereas some of them would pass a busy error straight
+/// to their user.
 pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
     let region = target.region;
     match refusal {
@@ -32,7 +33,7 @@ pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
         Refusal::Busy { reason, wait } => busy(reason, wait, region),
         Refusal::NotOpen => RegionError::NotOpen { region },
         Refusal::DeadlineExceeded => RegionError::Refused {
-            reason: "the request's deadline passed before it was carried out",
+            reason: "the request's deadline passed before it was executed",
         },
         Refusal::Superseded { .. } => RegionError::StaleCommand,
         Refusal::Malformed { problem } => RegionError::Refused { reason: problem },
@@ -55,7 +56,9 @@ fn busy(reason: BusyReason, wait: Duration, region: GroupId) -> RegionError {
         BusyReason::Waiters => "too many requests wait in this region",
         BusyReason::Inbox => "too many requests wait in this store",
         BusyReason::WriteStall => "the engine is behind with its writes",
-        BusyReason::DiskFull => "no space is left on the store's disk; reads and deletes go on",
+        BusyReason::DiskFull => {
+            "no space is left on the store's disk; reads and deletes still work"
+        }
         BusyReason::Transferring
         | BusyReason::LeaderNotReady
         | BusyReason::MembershipPending
@@ -73,7 +76,7 @@ fn busy(reason: BusyReason, wait: Duration, region: GroupId) -> RegionError {
     RegionError::Busy { reason, wait }
 }
 
-/// The error for a request whose fate is unknown.
+/// Returns the error for a write that may or may not have been applied.
 pub fn undetermined(doubt: Doubt) -> RegionError {
     RegionError::Undetermined {
         reason: match doubt {
@@ -86,8 +89,8 @@ pub fn undetermined(doubt: Doubt) -> RegionError {
     }
 }
 
-/// The error for a read that failed for want of file descriptors or memory: the data is whole, and
-/// can be read later. `None` if asking again does not help.
+/// Returns a retryable error for a read that failed for lack of file descriptors or memory, since
+/// the data is intact. Returns `None` if a retry would not help.
 pub fn unread(unanswered: &Unanswered) -> Option<RegionError> {
     match unanswered {
         Unanswered::Engine(LsmError::Io { source }) if is_shortage(source) => {

@@ -1,5 +1,5 @@
-//! The regions of this store, for its own client: commands for them go on without placement, and take no
-//! connection if this store leads the region.
+//! Local routing for the store's embedded client. Commands for local regions keep working without
+//! placement, and need no connection if this store leads the region.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::machine::RawMachine;
 use crate::placement::Stores;
 use crate::service::convert::{peer_to_proto, region_to_proto};
 
-/// What a store knows of regions and stores without asking anybody.
+/// The routing information that a store has locally.
 pub(crate) struct OwnRegions {
-    /// What lives here,
+    /// The node with this store's regions.
     pub(crate) node: NodeHandle<RawMachine>,
-    /// where other stores are,
+    /// The addresses of the other stores.
     pub(crate) stores: Arc<Stores>,
-    /// where this one is,
+    /// This store's address.
     pub(crate) own_address: String,
-    /// and what answers its calls.
+    /// This store's gRPC services.
     pub(crate) routes: Routes,
 }
 
@@ -55,7 +55,7 @@ impl RouteFallback for OwnRegions {
 }
 
 impl OwnRegions {
-    /// The gRPC services of this store, without a connection.
+    /// Returns in-process access to this store's gRPC services.
     fn serve(&self) -> OwnStore {
         let routes = self.routes.clone();
         let id = StoreId(self.node.identity().member_id);

@@ -1,8 +1,9 @@
-//! What a store runs on: clocks, its node, and the placement driver.
+//! The store's interface to its environment: clocks, its node and the placement driver.
 //!
-//! The process gives it a [`tinykv_node`] and gRPC (`node`), the simulator a simulated host and events.
-//! Nothing in [`crate::service`], [`crate::reporting`] and [`crate::splitting`] reads a clock, waits,
-//! starts a task or sends by other means, so both run the same code. The futures returned here need no runtime of their own.
+//! A real process implements it with a [`tinykv_node`] and gRPC (`node`), and the simulator with a
+//! simulated host and events. [`crate::service`], [`crate::reporting`] and [`crate::splitting`]
+//! read clocks, wait, spawn tasks and send messages only through this interface, so both run the
+//! same code. The futures returned here need no runtime of their own.
 
 mod node;
 
@@ -34,120 +35,123 @@ use crate::placement::CallError;
 
 pub(crate) use node::NodePlatform;
 
-/// Something that the platform does, and its result.
+/// A boxed future returned by the platform.
 pub type PlatformFuture<'a, T> = futures::future::BoxFuture<'a, T>;
 
-/// The answer to a call of the placement driver.
+/// The future of a call to the placement driver.
 pub type Called<'a, T> = PlatformFuture<'a, Result<T, CallError>>;
 
-/// A call for one region, as clients make it.
+/// A client request for one region.
 pub type RegionCall = tikvpb::batch_commands_request::request::Cmd;
 
-/// The answer to it.
+/// The response to a request for one region.
 pub type RegionAnswer = tikvpb::batch_commands_response::response::Cmd;
 
-/// What placement sends on the stream of region heartbeats.
+/// The stream of placement's responses to region heartbeats.
 pub type Orders = BoxStream<'static, Result<pdpb::RegionHeartbeatResponse, Status>>;
 
-/// Time between two tries of [`insist`].
+/// Interval between two attempts of [`insist`].
 const TRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// The environment that a store runs in, either real or simulated.
 pub trait Platform: Send + Sync {
-    /// Clocks, randomness and the data directory.
+    /// Returns the environment for clocks, randomness and the data directory.
     fn env(&self) -> &dyn Env;
-    /// Ends after `time`, counted from the first poll.
+    /// Sleeps for `time`, counted from the first poll.
     fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()>;
-    /// Starts a task that ends by itself.
+    /// Spawns a task that finishes by itself.
     fn spawn(&self, name: &'static str, task: PlatformFuture<'static, ()>);
-    /// Runs `work` on a thread that may wait for the disk.
+    /// Runs `work` on a thread that may block on disk I/O.
     fn run_blocking(
         &self,
         work: Box<dyn FnOnce() + Send>,
     ) -> PlatformFuture<'_, Result<(), PoolClosed>>;
 
-    /// The regions that live here.
+    /// Returns the directory of this store's regions.
     fn directory(&self) -> &Directory;
-    /// The engine.
+    /// Returns the LSM tree.
     fn lsm(&self) -> &Lsm;
-    /// The states of those of these groups that live here.
+    /// Returns the status of each of `groups` that has a peer on this store.
     fn statuses_of<'a>(
         &'a self,
         groups: &'a [GroupId],
     ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>>;
     /// Proposes a command and waits for its outcome.
     fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Reply>>;
-    /// Asks the leader of a group for leave to read what is applied by now.
+    /// Requests a read index from the group's leader.
     fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>>;
-    /// Asks the leader of a group for a change of membership, a transfer of leadership, a split or a merge.
+    /// Asks the group's leader for a membership change, a leadership transfer, a split or a merge.
     fn admin(
         &self,
         group: GroupId,
         action: AdminAction,
         deadline: Duration,
     ) -> PlatformFuture<'_, Outcome<Reply>>;
-    /// Destroys a peer that is no member of its group any more; a younger one stays.
+    /// Destroys a peer that was removed from its group. A newer peer of the group is not affected.
     fn destroy(&self, group: GroupId, peer: PeerId);
-    /// The first tombstones of groups above this one, ascending.
+    /// Returns up to `count_max` tombstones of groups with ids above `above`, in ascending order.
     fn tombstones(
         &self,
         above: GroupId,
         count_max: usize,
     ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>>;
-    /// Removes a tombstone that placement does not need any more.
+    /// Removes a tombstone that placement no longer needs.
     fn forget_tombstone(&self, group: GroupId, peer: PeerId);
-    /// The peers that live here and their epochs; `None` when the process goes down.
+    /// Returns this store's peers and their epochs, or `None` if the process is shutting down.
     fn presence(&self) -> PlatformFuture<'_, Option<Presence>>;
-    /// How long commands and syncs take.
+    /// Returns the latencies of commands and syncs.
     fn latencies(&self) -> &Latencies;
-    /// Only peers with ids from this one on are new here; after damage of the log no other newcomer is
-    /// trusted.
+    /// Declares that only peers with ids from `first` upwards are new on this store. After log
+    /// damage, no other new peer is trusted.
     fn new_peers_from(&self, first: PeerId);
-    /// Stores that peers here have messages for and that cannot be reached.
+    /// Returns the unreachable stores for which local peers have messages.
     fn unreachable(&self) -> Vec<Unreachable>;
-    /// Whether a store can be reached.
+    /// Returns whether a store is reachable.
     fn is_connected(&self, store: StoreId) -> bool;
-    /// Whether the disk is nearly full.
+    /// Returns whether the disk is nearly full.
     fn disk_is_low(&self) -> bool;
-    /// Whether there has been no room for so long that other stores lead by now what they can lead.
+    /// Returns whether the disk has been full for long enough that other stores have taken over
+    /// every leadership they can.
     fn shortage_lasts(&self) -> bool;
-    /// Whether there has been no room for writes for a while.
+    /// Returns whether the disk has had no room for writes for some time.
     fn is_out_of_space(&self) -> bool;
 
-    /// Returns why the engine's flushes or compactions fail at present.
+    /// Returns the reason the engine's flushes or compactions are failing, if they are.
     fn maintenance_failure(&self) -> Option<String> {
         None
     }
-    /// Returns for how long the disk has been stalled, if it is.
+    /// Returns the duration of the current disk stall, if any.
     fn stalled_for(&self) -> Option<Duration>;
 
     /// Registers this start of the store.
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()>;
-    /// Ids that were never used before.
+    /// Allocates `count` unused ids.
     fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>>;
-    /// A timestamp that was never given out before.
+    /// Allocates a new timestamp.
     fn timestamp(&self) -> Called<'_, Timestamp>;
     /// Sends the heartbeat of the store.
     fn store_heartbeat(
         &self,
         heartbeat: pdpb::StoreHeartbeatRequest,
     ) -> Called<'_, pdpb::StoreHeartbeatResponse>;
-    /// Tells who waits for whose locks here. Returns the deadlocks that a transaction is to end which waits here.
+    /// Reports this store's lock waits. Returns the deadlocks that must be broken by aborting a
+    /// transaction that waits here.
     fn report_lock_waits(
         &self,
         report: placement::ReportLockWaitsRequest,
     ) -> Called<'_, Vec<placement::Deadlock>>;
-    /// Opens the stream of region heartbeats to the member that leads placement.
+    /// Opens the stream of region heartbeats to the placement leader.
     fn region_heartbeats(
         &self,
         heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
     ) -> Called<'_, Orders>;
-    /// A region as placement knows it; `None` if it knows none of this id.
+    /// Returns placement's view of a region, or `None` if the id is unknown.
     fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>>;
-    /// The region that holds a routing key as placement knows it; `None` if it knows none.
+    /// Returns placement's view of the region that contains a routing key, or `None` if it knows
+    /// none.
     fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>>;
-    /// Ids for the regions and peers that a split will make, and the keys at which placement wants it, both
-    /// in key order.
+    /// Allocates ids for the regions and peers of a split. Returns them with the split keys that
+    /// placement chose, both in key order.
     fn ask_batch_split<'a>(
         &'a self,
         region: metapb::Region,
@@ -156,38 +160,38 @@ pub trait Platform: Send + Sync {
     ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)>;
     /// Reports all parts of a split that was applied, in key order.
     fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()>;
-    /// Has a call for one region answered by the leader of a transactional key, wherever that is. `None`: not
-    /// before the deadline.
+    /// Sends a request to the leader of the region that contains a transactional key, on any store.
+    /// Returns `None` if there is no response by the deadline.
     fn call_leader(
         &self,
         key: Bytes,
         call: RegionCall,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RegionAnswer>>;
-    /// The same for the leader of a raw key.
+    /// Like `call_leader`, but sends a locking request for a raw key.
     fn call_raw_leader(
         &self,
         key: Bytes,
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>>;
-    /// The place of backups at a URL.
+    /// Opens the backup location at `url`.
     fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error>;
 
-    /// The number of processors.
+    /// Returns the number of processors.
     fn processors(&self) -> usize;
 
-    /// Forgets which member leads placement, so that the next call looks for it.
+    /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
 }
 
 impl dyn Platform {
-    /// The monotonic clock by which leases and deadlines go.
+    /// Returns the monotonic time that leases and deadlines use.
     pub(crate) fn now(&self) -> Duration {
         self.env().now()
     }
 
-    /// The answer to a call that is made until placement answers; `None` when `stop` was requested before.
+    /// Retries a call until placement responds. Returns `None` if `stop` is requested first.
     pub(crate) async fn insist<'a, T>(
         &'a self,
         stop: &Stop,
@@ -196,12 +200,12 @@ impl dyn Platform {
         insist(|time| self.sleep(time), stop, call).await
     }
 
-    /// The state of one group; `None` if it does not live here.
+    /// Returns a group's status, or `None` if it has no peer on this store.
     pub(crate) async fn status(&self, group: GroupId) -> Option<GroupStatus> {
         self.statuses_of(&[group]).await.remove(&group)
     }
 
-    /// The result of `work`, which runs on a thread that may wait for the disk.
+    /// Runs `work` on a thread that may block on disk I/O, and returns its result.
     pub(crate) async fn on_pool<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -215,8 +219,8 @@ impl dyn Platform {
     }
 }
 
-/// Makes a call again and again until placement answers it, one way or the other, and sleeps in between.
-/// The first failure and the recovery are logged. `None` when `stop` was requested before.
+/// Retries a call, sleeping between attempts, until it succeeds or fails permanently. Logs the
+/// first failure and the recovery. Returns `None` if `stop` is requested first.
 pub(crate) async fn insist<'a, 'b, T>(
     sleep: impl Fn(Duration) -> PlatformFuture<'b, ()>,
     stop: &Stop,

@@ -1,4 +1,5 @@
-//! Counts rare paths that no message shows, so that the simulator can tell whether its seeds take them.
+//! Records rare code paths that no message reveals, so that the simulator can check whether its
+//! seeds cover them.
 
 use std::cell::RefCell;
 
@@ -7,7 +8,7 @@ thread_local! {
     static HITS: RefCell<Option<Vec<&'static str>>> = const { RefCell::new(None) };
 }
 
-/// Notes that a rare path was taken.
+/// Records that a rare path was taken.
 pub(crate) fn hit(name: &'static str) {
     HITS.with_borrow_mut(|hits| {
         if let Some(hits) = hits {

@@ -1,4 +1,4 @@
-//! A store's life: who it is, what it finds, serving, reporting, and an orderly end.
+//! A store's lifecycle: identity, recovery, serving, reporting and graceful shutdown.
 
 mod join;
 mod services;
@@ -51,23 +51,23 @@ use crate::service::{self, Calls};
 use crate::splitting::Splitter;
 use crate::splitting::sizes::Sizes;
 
-/// Bytes a second that flushes and compactions write while nothing is urgent.
+/// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
 const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
-/// How long requests that are being answered may take when the store ends.
+/// Time allowed for in-flight requests to finish at shutdown.
 const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
-/// How long the last words to placement may take.
+/// Time allowed for the final reports to placement at shutdown.
 const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The process of a store, from its command line (program name first) to its exit code. The
-/// playground calls this under a hidden subcommand.
+/// Runs a store process with the given command line (program name first), and returns its exit
+/// code. The playground calls this from a hidden subcommand.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     process::run(arguments, |settings: &Settings| &settings.common, run)
 }
 
-/// Runs a store until `stop` is requested or it cannot go on.
+/// Runs a store until `stop` is requested or a fatal error occurs.
 ///
 /// # Errors
-/// What keeps the store from working, in one sentence.
+/// Returns the fatal error, described in one sentence.
 pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     settings.validate()?;
     let credentials = settings.common.security.credentials()?;
@@ -133,35 +133,35 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     outcome
 }
 
-/// The ports of a store, bound before anything else is done.
+/// A store's listening sockets, which are bound first during startup.
 struct Listeners {
     grpc: Listener,
-    /// For Redis's clients, if they are served.
+    /// The listener for Redis clients, if enabled.
     resp: Option<tinykv_redis::Listener>,
-    /// What the requests that arrive may take.
+    /// The memory limits for incoming requests.
     memory: memory::Shares,
 }
 
-/// A store that serves.
+/// A running store.
 struct Store {
     settings: Settings,
     env: Arc<dyn Env>,
     node: Node<RawMachine>,
-    /// Whether damage may have taken peers out of the log.
+    /// Whether peers may have been lost because of log damage.
     was_damaged: bool,
     placement: Arc<Placement>,
     reporting: Reporting,
-    /// Which values may leave the disk.
+    /// The compaction filter for expired values.
     expiry: Arc<Expiry>,
-    /// What becomes of busy regions.
+    /// The metrics of load splits.
     load_splits: load_split::Figures,
-    /// Reporting and orders: they end first.
+    /// The tasks for reporting and orders, which are stopped first.
     reporters: Tasks,
-    /// Writes that are under way, and the server.
+    /// The tasks for in-flight writes and the server.
     servers: Tasks,
-    /// Ends the server.
+    /// The signal that stops the server.
     serving: Stop,
-    /// What `grpc.health.v1.Health` answers.
+    /// Sets the status that `grpc.health.v1.Health` returns.
     grpc_health: HealthReporter,
 }
 
@@ -272,7 +272,7 @@ impl Store {
         })
     }
 
-    /// Reports for duty and, if nobody did before, founds the cluster; then reports on and on.
+    /// Bootstraps the cluster if necessary, registers the store, and starts the background tasks.
     async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
         let node = self.node.handle();
         let founded = join::found(
@@ -305,7 +305,8 @@ impl Store {
         Ok(())
     }
 
-    /// Hands leaders away while everything still runs, then ends it in order.
+    /// Transfers leaderships away while everything is still running, then shuts the store down in
+    /// order.
     async fn end(self, stop: &Stop) {
         stop.request();
         self.grpc_health
@@ -319,7 +320,7 @@ impl Store {
     }
 }
 
-/// What a process reports with that has reported nothing yet.
+/// Creates the initial reporting state of a process.
 fn reporting(
     platform: NodePlatform,
     settings: &Settings,
@@ -354,7 +355,7 @@ fn announce(identity: &Identity, address: SocketAddr) {
     tracing::info!(store, cluster, %address, "serving");
 }
 
-/// Settings of log and engine, within the shares of the process.
+/// Returns the options for the log and the engine, within the process's resource limits.
 fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOptions {
     let mut options = expiry::engine_options(expiry);
     options.lsm.open_tables_max = descriptors::shares().tables;
@@ -380,13 +381,13 @@ fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
     shard
 }
 
-/// The members of placement, by their addresses.
+/// Returns the addresses of the placement members.
 fn members(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
 }
 
-/// A client that finds the cluster by itself, through placement or, where that is possible, without
-/// it; until it does calls wait.
+/// Creates the store's embedded client. It routes through placement or, where possible, from local
+/// information. Calls wait until a route is found.
 fn own_client(
     settings: &Settings,
     listening_on: SocketAddr,
@@ -409,7 +410,7 @@ fn own_client(
     )
 }
 
-/// What the server for Redis's clients gets.
+/// Assembles the dependencies of the Redis server.
 fn resp_parts(
     (client, clock): (RawClient, Arc<PlacementClock>),
     settings: &Settings,
@@ -434,7 +435,7 @@ fn resp_parts(
     }
 }
 
-/// Begins to serve Redis's clients.
+/// Starts serving Redis clients.
 fn serve_resp(
     listener: tinykv_redis::Listener,
     parts: ServerParts,
@@ -448,7 +449,7 @@ fn serve_resp(
     servers.spawn_lasting("resp", serve);
 }
 
-/// What `/health` says.
+/// Returns the function that computes the `/health` response.
 fn health(told: Arc<Told>, node: NodeHandle<RawMachine>) -> impl Fn() -> Health {
     let answer = |healthy, message: &str| Health {
         healthy,

@@ -1,8 +1,8 @@
-//! Which of the raw key spaces a request is about, and where its keys stand.
+//! The raw key spaces, and the mapping of their keys to engine keys.
 //!
-//! A thin layer over `tinykv-keys`, which alone knows how keys and bounds are encoded: here the
-//! API version of a request chooses between raw keys without and with a keyspace, and ranges of
-//! user keys become ranges of engine keys inside a region.
+//! This is a thin layer over `tinykv-keys`, which alone defines how keys and bounds are encoded.
+//! Here a request's API version selects raw keys with or without a keyspace, and ranges of user
+//! keys are converted to ranges of engine keys within a region.
 
 use bytes::Bytes;
 use tinykv_keys::engine::{self, EngineRange, Kind, RegionMeta};
@@ -12,7 +12,7 @@ use tinykv_replica::{KeyRange, Region};
 
 use crate::limits::{self, BOUND_BYTES_MAX, Refused};
 
-/// The prefix of a key with a keyspace: `r` and three bytes of keyspace id.
+/// Length of a keyspace prefix: `r` and three bytes of keyspace id.
 const PREFIX_LEN: usize = 4;
 
 /// One of the raw key spaces.
@@ -25,7 +25,7 @@ pub enum Space {
 }
 
 impl Space {
-    /// How askers of this space see bounds.
+    /// Returns the form in which clients of this space see region bounds.
     pub fn asker(self) -> Asker {
         match self {
             Space::Plain => Asker::Raw,
@@ -40,7 +40,7 @@ impl Space {
         }
     }
 
-    /// Refuses an empty key, one that is too long, and one without the prefix it needs.
+    /// Refuses a key that is empty, is too long, or lacks its required prefix.
     pub fn check_key(self, key: &[u8]) -> Result<(), Refused> {
         match self {
             Space::Plain => limits::check_key(key),
@@ -51,8 +51,8 @@ impl Space {
         }
     }
 
-    /// Refuses a bound of a range that is too long or lacks the prefix it needs. An empty bound of
-    /// a plain range means "no bound"; a range of a keyspace always has both.
+    /// Refuses a range bound that is too long or lacks its required prefix. In the plain space an
+    /// empty bound means unbounded; a range in a keyspace always has both bounds.
     pub fn check_bound(self, bound: &[u8]) -> Result<(), Refused> {
         let prefix_len = match self {
             Space::Plain => 0,
@@ -68,7 +68,7 @@ impl Space {
         }
     }
 
-    /// Where a key stands in the engine.
+    /// Converts a user key to its engine key.
     pub fn engine_key(self, key: &[u8]) -> Bytes {
         Bytes::from(match self {
             Space::Plain => engine::raw(key),
@@ -76,17 +76,18 @@ impl Space {
         })
     }
 
-    /// The key as the user knows it, of an engine key of this space.
+    /// Converts an engine key of this space to its user key.
     pub fn user_key(self, engine_key: &[u8]) -> &[u8] {
         engine::user_key(engine_key).expect("ranges of a space hold keys of its kind only")
     }
 
-    /// The engine key at which a range begins; an empty bound is the beginning of the space.
+    /// Converts a range's lower bound to an engine key. An empty bound is the start of the space.
     pub fn lower_bound(self, bound: &[u8]) -> Bytes {
         self.engine_key(bound)
     }
 
-    /// The engine key before which a range ends; an empty bound is the end of the space.
+    /// Converts a range's exclusive upper bound to an engine key. An empty bound is the end of the
+    /// space.
     pub fn upper_bound(self, bound: &[u8]) -> Bytes {
         match bound {
             [] => Bytes::from(self.kind().range().end),
@@ -94,7 +95,7 @@ impl Space {
         }
     }
 
-    /// Whether a key lies in the region.
+    /// Returns whether the region contains a user key.
     pub fn contains(self, region: &Region, key: &[u8]) -> bool {
         match self {
             Space::Plain => bounds(region).contains_raw(key),
@@ -102,8 +103,8 @@ impl Space {
         }
     }
 
-    /// The part of a range of user keys that lies in the region, as engine keys; `None` if there
-    /// is none. An empty `upper` is no bound.
+    /// Intersects a range of user keys with the region and returns it as engine keys, or `None` if
+    /// the intersection is empty. An empty `upper` means unbounded.
     pub fn clamp(self, region: &Region, lower: &[u8], upper: &[u8]) -> Option<KeyRange> {
         let window = engine::region_range(self.kind(), &bounds(region))?;
         let range = KeyRange {
@@ -114,13 +115,13 @@ impl Space {
     }
 }
 
-/// The bounds of a region, for `tinykv-keys`.
+/// Returns a region's bounds in the form that `tinykv-keys` uses.
 pub fn bounds(region: &Region) -> Bounds<'_> {
     Bounds::new(&region.start, &region.end)
 }
 
-/// The engine ranges of everything about the transactional keys of a range, as far as they lie in a region. Empty
-/// bounds are none.
+/// Returns the engine ranges of all records for a range of transactional keys, clamped to a region.
+/// Empty bounds mean unbounded.
 pub fn transactional(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRange> {
     const KINDS: [Kind; 5] = [Kind::Body, Kind::Gone, Kind::Lock, Kind::Newest, Kind::Past];
     if !upper.is_empty() && lower >= upper {
@@ -143,7 +144,8 @@ pub fn transactional(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRang
     KINDS.into_iter().filter_map(within).collect()
 }
 
-/// Where the transactional keys up to `upper` go on behind a region; empty: nowhere.
+/// Returns the key at which a transactional range up to `upper` continues after the region, or an
+/// empty key if it ends within the region.
 pub fn behind(region: &Region, upper: &[u8]) -> Bytes {
     let locks = engine::region_range(Kind::Lock, &bounds(region)).map(|range| range.end);
     match locks.filter(|end| *end != Kind::Lock.range().end) {
@@ -152,13 +154,13 @@ pub fn behind(region: &Region, upper: &[u8]) -> Bytes {
     }
 }
 
-/// All engine ranges that hold data of a region.
+/// Returns all engine ranges that hold a region's data.
 pub fn ranges(region: &Region) -> Vec<KeyRange> {
     let ranges = engine::region_ranges(&bounds(region));
     ranges.into_iter().map(key_range).collect()
 }
 
-/// Whether an engine key of raw data lies in a region.
+/// Returns whether a region contains the engine key of a raw value.
 pub fn contains(region: &Region, engine_key: &[u8]) -> bool {
     match (Kind::of(engine_key), engine::user_key(engine_key)) {
         (Some(Kind::Raw), Some(key)) => bounds(region).contains_raw(key),
@@ -167,7 +169,7 @@ pub fn contains(region: &Region, engine_key: &[u8]) -> bool {
     }
 }
 
-/// Whether a range of engine keys of raw data lies in a region as a whole.
+/// Returns whether a region contains an entire range of raw engine keys.
 pub fn encloses(region: &Region, start: &[u8], end: &[u8]) -> bool {
     let Some(kind @ (Kind::Raw | Kind::KeyspaceRaw)) = Kind::of(start) else {
         return false;
@@ -176,7 +178,8 @@ pub fn encloses(region: &Region, start: &[u8], end: &[u8]) -> bool {
         .is_some_and(|range| range.start.as_slice() <= start && end <= range.end.as_slice())
 }
 
-/// Where the locks of a range of raw data stand; `None` for data that has none.
+/// Returns the engine range of the locks on a range of raw data, or `None` if that data cannot be
+/// locked.
 pub fn raw_locks(data: &KeyRange) -> Option<KeyRange> {
     let bound =
         |bound: &[u8]| (Kind::of(bound) == Some(Kind::Raw)).then(|| engine::raw_lock(&bound[1..]));
@@ -186,7 +189,7 @@ pub fn raw_locks(data: &KeyRange) -> Option<KeyRange> {
     }))
 }
 
-/// An engine key of raw data as its user knows it; any other as it is.
+/// Converts an engine key of raw data to its user key, and returns any other key unchanged.
 pub fn shown(engine_key: &Bytes) -> Bytes {
     match engine::user_key(engine_key) {
         Some(key) => engine_key.slice_ref(key),
@@ -194,12 +197,12 @@ pub fn shown(engine_key: &Bytes) -> Bytes {
     }
 }
 
-/// Where the region's own record stands.
+/// Returns the engine key of a region's state record.
 pub fn region_state_key(region: GroupId) -> [u8; 10] {
     engine::region_meta(region.0, RegionMeta::Descriptor)
 }
 
-/// Where the records of all regions stand, other things about regions between them.
+/// Returns the engine range of all region state records. It also contains other region metadata.
 pub fn region_states() -> KeyRange {
     key_range(EngineRange {
         start: engine::region_meta_range(1).start,
@@ -207,12 +210,12 @@ pub fn region_states() -> KeyRange {
     })
 }
 
-/// Whether raw data stands at an engine key.
+/// Returns whether an engine key holds raw data.
 pub fn is_raw(engine_key: &[u8]) -> bool {
     matches!(Kind::of(engine_key), Some(Kind::Raw | Kind::KeyspaceRaw))
 }
 
-/// The region whose record stands at an engine key; `None` if something else does.
+/// Returns the region whose state record has this engine key, or `None` for any other key.
 pub fn region_of_state(engine_key: &[u8]) -> Option<GroupId> {
     match engine::parse_region_meta(engine_key)? {
         (region, RegionMeta::Descriptor) => Some(GroupId(region)),

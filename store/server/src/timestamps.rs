@@ -1,11 +1,11 @@
-//! Timestamps that a store draws from placement.
+//! Timestamps that a store obtains from placement.
 //!
-//! It needs them for two things. Who asks for something as of a timestamp may have invented it: one that
-//! placement has not given out would hide later commits, or be hidden itself. And readers whom an earlier
-//! leader of a region has served are known only to that leader: before a store chooses its first commit
-//! timestamp as the leader of a region, in this term and with this range, it draws one. Those readers came with
-//! earlier ones, because their leader could serve them only before this one was elected, or before the
-//! regions were merged.
+//! The store needs them for two purposes. First, it verifies timestamps from clients: one that
+//! placement has not allocated would hide later commits, or be hidden itself. Second, it accounts
+//! for reads served by a region's earlier leaders, which only those leaders know. Before a store
+//! chooses its first commit timestamp for a region in a given term and range, it obtains a new
+//! timestamp. Those reads used earlier ones, because their leader could serve them only before this
+//! one was elected, or before the regions were merged.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -20,32 +20,32 @@ use tinykv_transaction::Timestamp;
 use crate::placement::CallError;
 use crate::platform::Platform;
 
-/// What a store has drawn.
+/// The timestamps that a store has obtained from placement.
 #[derive(Debug, Default)]
 pub struct Timestamps {
-    /// How many calls have begun.
+    /// The number of calls to placement started so far.
     begun: AtomicU64,
-    /// Held during a call.
+    /// The result of the latest call. The lock is held during a call.
     last: tokio::sync::Mutex<Drawn>,
-    /// The time in the latest timestamp, and when that came.
+    /// The physical time of the latest timestamp, and the monotonic time of its arrival.
     time: Mutex<Option<(u64, Duration)>>,
-    /// The leaderships, by term and version of the range, for which a timestamp was drawn.
+    /// For each region, the term and range version for which a timestamp was obtained.
     leaderships: Mutex<BTreeMap<GroupId, (Term, u64)>>,
 }
 
 #[derive(Debug, Default)]
 struct Drawn {
-    /// Which call it was.
+    /// The sequence number of the call.
     number: u64,
     timestamp: Timestamp,
 }
 
 impl Timestamps {
-    /// A timestamp that placement was asked for after this call began. Callers that wait at the same time
-    /// share one.
+    /// Returns a timestamp that was requested from placement after this call began. Concurrent
+    /// callers share one request.
     ///
     /// # Errors
-    /// Placement does not answer.
+    /// Fails if placement does not respond.
     pub async fn draw(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
         let begun = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
@@ -58,14 +58,16 @@ impl Timestamps {
         Ok(last.timestamp)
     }
 
-    /// The time in the latest timestamp, carried on, in milliseconds; zero if there is none. After a
-    /// fail-over placement gives out timestamps that are a little ahead of its time.
+    /// Returns the physical time of the latest timestamp, extrapolated to `now`, in milliseconds,
+    /// or zero if there is none. After a failover, placement allocates timestamps slightly ahead of
+    /// its clock.
     pub fn time_ms(&self, now: Duration) -> u64 {
         let time = *self.time.lock();
         time.map_or(0, |(ms, at)| ms + now.saturating_sub(at).as_millis() as u64)
     }
 
-    /// Whether a timestamp was drawn as the leader of a region in this term, with this version of its range.
+    /// Returns whether a timestamp was obtained while leading the region in this term and range
+    /// version.
     pub fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
         let known = self.leaderships.lock().get(&region).copied();
         known.is_some_and(|it| {
@@ -74,7 +76,7 @@ impl Timestamps {
         })
     }
 
-    /// A timestamp was drawn after this leadership had begun.
+    /// Records that a timestamp was obtained after this leadership began.
     pub fn cover(&self, region: GroupId, leadership: (Term, u64)) {
         let before = self.leaderships.lock().insert(region, leadership);
         if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {

@@ -1,7 +1,8 @@
-//! Answers of a snapshot to reads of transactions.
+//! Serves transactional reads from a snapshot.
 //!
-//! `tinykv-transaction` decides what a reader sees; here it is looked up. The newest version of a key takes
-//! two look-ups, an older one a search among those that were replaced.
+//! `tinykv-transaction` decides what a reader sees, and this module looks up the records. Reading a
+//! key's newest version takes two lookups; an older version needs a search of the replaced
+//! versions.
 
 use bytes::Bytes;
 use tinykv_keys::engine::{self, Kind};
@@ -17,23 +18,23 @@ use crate::raw::read::{Depth, Order, Unanswered, View};
 use crate::space;
 use crate::value::ValueError;
 
-/// What a key shows to a reader.
+/// The result of reading a transactional key.
 #[derive(Clone, Debug)]
 pub enum Shown {
-    /// A value, and when it was committed, if the store knows.
+    /// A value, with its commit timestamp if known.
     Value(Bytes, Option<Timestamp>),
     /// No value.
     Nothing,
-    /// The lock of a transaction that the reader has to ask about first.
+    /// A lock whose transaction's status the reader must check first.
     Locked(Box<Lock>),
 }
 
-/// A range of keys as the user knows them; empty bounds are none.
+/// A range of user keys. Empty bounds mean unbounded.
 #[derive(Clone, Debug)]
 pub struct KeyRange {
-    /// The first key.
+    /// Start of the range, inclusive.
     pub lower: Bytes,
-    /// The first key after it.
+    /// End of the range, exclusive.
     pub upper: Bytes,
 }
 
@@ -46,7 +47,7 @@ impl KeyRange {
 }
 
 impl View<'_> {
-    /// Refuses versions of which parts may be gone.
+    /// Refuses a version below the safe point, whose data may have been collected.
     pub fn check_version(&self, version: Timestamp) -> Result<(), Unanswered> {
         match version < self.machine_state()?.safe_point {
             true => Err(Unanswered::BelowSafePoint),
@@ -54,7 +55,7 @@ impl View<'_> {
         }
     }
 
-    /// The lock on a key.
+    /// Returns the lock on a key, if any.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Unanswered> {
         let lock = self.lookup(&engine::lock(key))?;
         Ok(lock
@@ -64,7 +65,7 @@ impl View<'_> {
             .map_err(ValueError::from)?)
     }
 
-    /// What one key shows.
+    /// Reads one key at the reader's timestamp.
     pub fn see(&self, reader: &Reader, key: &[u8]) -> Result<Shown, Unanswered> {
         let lock = self.lookup(&engine::lock(key))?;
         let newest = self.lookup(&engine::newest(key))?;
@@ -102,7 +103,7 @@ impl View<'_> {
         })
     }
 
-    /// Looks for the version of a key that was the newest at the reader's time.
+    /// Finds the version of a key that was the newest at the reader's timestamp.
     fn see_past(&self, reader: &Reader, key: &[u8]) -> Result<Seen, Unanswered> {
         if self.depth == Depth::Memory {
             return Err(Unanswered::NotCached);
@@ -130,7 +131,7 @@ impl View<'_> {
         Ok(Seen::Nothing)
     }
 
-    /// What the keys of a range show that show something, clamped to the region.
+    /// Returns the visible values and blocking locks in a range, clamped to the region.
     pub fn see_range(
         &self,
         reader: &Reader,
@@ -140,8 +141,8 @@ impl View<'_> {
     ) -> Result<Vec<(Bytes, Shown)>, Unanswered> {
         let mut newest = self.records(Kind::Newest, range, order)?;
         let safe_point = self.machine_state()?.safe_point;
-        // Locks matter on keys without a version, too. They are read no further than the keys: behind the last
-        // one may stand what is left of all recent locks.
+        // Scan locks too, since a key without a version may be locked. Stop where the keys stop,
+        // because the tombstones of all recent locks may follow the last key.
         let mut locks = self.records(Kind::Lock, range, order)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         while found.len() < keys_max {
@@ -171,8 +172,8 @@ impl View<'_> {
         Ok(found)
     }
 
-    /// The locks of a range that `wanted` picks, clamped to the region, and where the range goes on behind them;
-    /// empty: nowhere.
+    /// Returns the locks in a range that match `wanted`, clamped to the region, and the key to
+    /// resume from, which is empty if the range is complete.
     pub fn locks(
         &self,
         range: &KeyRange,
@@ -205,8 +206,8 @@ impl View<'_> {
         Ok((found, rest))
     }
 
-    /// The outcome of a command that changes nothing, as it would be if it were applied now; `None` if it has
-    /// to be.
+    /// Evaluates a command against the snapshot and returns its outcome if it would change nothing.
+    /// Returns `None` if it must be proposed.
     pub fn outcome(
         &self,
         command: &Command,
@@ -261,7 +262,7 @@ impl View<'_> {
 struct Records {
     iter: Option<Iter>,
     order: Order,
-    /// The next one: the user's key and the record.
+    /// The next user key and its record.
     head: Option<(Bytes, Bytes)>,
 }
 
@@ -270,13 +271,14 @@ impl Records {
         self.head.as_ref().map(|(key, _)| key)
     }
 
-    /// Returns the next record without moving, if it is the one of this key.
+    /// Returns the next record without advancing, if it belongs to `key`.
     fn record(&self, key: &Bytes) -> Option<Bytes> {
         let head = self.head.as_ref().filter(|(next, _)| next == key);
         head.map(|(_, record)| record.clone())
     }
 
-    /// Reports the next record to the tree, if it is the one of this key and a compaction would drop it.
+    /// Reports the next record to the tree as garbage, if it belongs to `key` and a compaction
+    /// would drop it.
     fn mark_if_garbage(&mut self, key: &Bytes, safe_point: Timestamp) {
         if let Some(record) = self.record(key)
             && let Some(iter) = &mut self.iter
@@ -286,7 +288,7 @@ impl Records {
         }
     }
 
-    /// The next record, if it is the one of this key.
+    /// Consumes and returns the next record, if it belongs to `key`.
     fn take(&mut self, key: &Bytes) -> Result<Option<Bytes>, Unanswered> {
         if self.key() != Some(key) {
             return Ok(None);

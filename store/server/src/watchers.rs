@@ -1,7 +1,8 @@
-//! `tinykv.store.Changes`: streams of the writes to a range of raw keys.
+//! The `tinykv.store.Changes` service: streams of the writes to a range of raw keys.
 //!
-//! Every replica reports what it applies. A watcher listens to all stores and keeps the first report of each log entry,
-//! so elections, splits and moves cost it nothing. There is no history: a stream begins at the present.
+//! Every replica reports what it applies. A watcher listens to all stores and keeps the first
+//! report of each log entry, so elections, splits and peer moves do not affect it. There is no
+//! history: a stream starts at the present.
 
 use std::sync::Arc;
 
@@ -26,10 +27,10 @@ use crate::value::StoredValue;
 
 const WATCHERS_MAX: usize = 16;
 
-/// Bytes that wait for one watcher. One that falls further behind is cut off.
+/// Maximum bytes queued for one watcher. A watcher that falls further behind is disconnected.
 const BYTES_MAX: usize = 12 << 20;
 
-/// The memory of a waiting change beside its key and value.
+/// Memory used by a queued change in addition to its key and value, in bytes.
 const CHANGE_OVERHEAD: usize = 192;
 
 /// The open streams of a store.
@@ -38,9 +39,9 @@ pub(crate) struct Watchers(RwLock<Vec<Watcher>>);
 
 #[derive(Debug)]
 struct Watcher {
-    /// Of engine keys.
+    /// The watched range, in engine keys.
     range: KeyRange,
-    /// Bounded by `room`.
+    /// The queue of entries, bounded by `room`.
     entries: mpsc::UnboundedSender<(AppliedEntry, OwnedSemaphorePermit)>,
     room: Arc<Semaphore>,
 }
@@ -56,7 +57,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// Returns whether the stream goes on.
+    /// Queues the watched changes of an applied entry. Returns whether the stream stays open.
     fn tell(&self, observed: &Observed) -> bool {
         let mut changes = Vec::new();
         for write in &observed.writes {
@@ -90,7 +91,8 @@ impl Watcher {
             .filter_map(|(key, stored)| self.change(&Write::Put(key, stored)))
     }
 
-    /// Copies, as a slice would keep its whole log entry in memory.
+    /// Converts a write in the watched range into a change. Copies the bytes, because a slice would
+    /// keep its whole log entry in memory.
     fn change(&self, write: &Write) -> Option<KeyChange> {
         let user_key = |key: &Bytes| Bytes::copy_from_slice(&key[1..]);
         let (key, value, end_key) = match write {
@@ -160,7 +162,7 @@ impl Changes for Reporting {
         watchers.retain(|watcher| !watcher.entries.is_closed());
         if watchers.len() == WATCHERS_MAX {
             return Err(Status::resource_exhausted(format!(
-                "it has {WATCHERS_MAX} watchers: end one"
+                "this store has reached its limit of {WATCHERS_MAX} watchers"
             )));
         }
         watchers.push(Watcher {

@@ -1,4 +1,4 @@
-//! Counts latencies without a lock, in four buckets for each power of two of microseconds.
+//! A lock-free latency histogram with four buckets per power of two of microseconds.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,12 +9,12 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use tinykv_proto::explain::Bucket;
 
-/// From 4 µs to about a minute.
+/// Number of buckets. They cover 4 µs to about a minute.
 const BUCKETS: usize = 96;
 
 #[derive(Debug)]
 pub(super) struct Latencies {
-    /// The calls that may write, and those that only read.
+    /// Two counters per bucket: calls that may write, and read-only calls.
     buckets: [[AtomicU64; 2]; BUCKETS],
     sum_us: AtomicU64,
 }
@@ -35,7 +35,7 @@ impl Latencies {
         self.buckets[bucket(us)][usize::from(is_read)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns all buckets with their calls so far.
+    /// Returns all buckets with their call counts so far.
     pub(super) fn buckets(&self) -> Vec<Bucket> {
         let read = |(at, counts): (usize, &[AtomicU64; 2])| {
             let [writes, reads] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));

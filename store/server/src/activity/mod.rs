@@ -1,6 +1,6 @@
-//! The calls of clients, as operators see them: latencies, callers, the slow log and traces.
+//! Monitoring of client calls for operators: latencies, callers, the slow log and traces.
 //!
-//! Keys and values appear in none of these.
+//! None of these contain keys or values.
 
 mod latencies;
 mod samples;
@@ -24,23 +24,25 @@ use latencies::Latencies;
 pub(crate) use samples::Samples;
 use traces::Traces;
 
-/// Slow calls that are logged in a second; the others are counted in the next line.
+/// Maximum number of slow calls logged per second. The next log line reports how many were omitted.
 const SLOW_LINES_MAX: u64 = 20;
 
-/// After a sample the callers of so many calls are noted, and then those of one call in [`CALLER_ONE_IN`].
+/// Number of calls after each sample whose caller is always recorded. After that, one call in
+/// [`CALLER_ONE_IN`] is recorded.
 const CALLERS_AT_FIRST: u64 = 1_000;
 const CALLER_ONE_IN: u64 = 61;
 
-/// Pairs of a region and a caller between two samples; further ones are left out.
+/// Maximum number of (region, caller) pairs recorded between two samples. Further pairs are
+/// dropped.
 const CALLERS_MAX: usize = 10_000;
 
-/// See the module.
+/// Records the latency, caller and outcome of client calls.
 pub(crate) struct Activity {
     latencies: Arc<Latencies>,
     slow: Duration,
     slow_lines: Mutex<SlowLines>,
     traces: Option<Traces>,
-    /// Since the last sample.
+    /// Number of calls since the last sample.
     calls: AtomicU64,
     failed: AtomicU64,
     callers: Mutex<BTreeMap<(GroupId, String), u64>>,
@@ -53,18 +55,18 @@ struct SlowLines {
     left_out: u64,
 }
 
-/// A call that is being served. It is recorded when it is dropped, so also when its client has hung up.
+/// A call in progress. It is recorded on drop, so a call whose client disconnected is recorded too.
 pub(crate) struct Served<'a> {
     pub(crate) activity: &'a Activity,
     pub(crate) env: &'a dyn Env,
     pub(crate) session: Option<&'a Session>,
     pub(crate) name: &'static str,
     pub(crate) is_read: bool,
-    /// The client's id of the request; 0: it has none.
+    /// The client's request id, or 0 if it sent none.
     pub(crate) id: u64,
     pub(crate) region: GroupId,
     pub(crate) begun: Duration,
-    /// Why it failed.
+    /// The reason for the failure, if the call failed.
     pub(crate) failure: Option<&'static str>,
 }
 
@@ -130,7 +132,8 @@ impl Activity {
 }
 
 impl SlowLines {
-    /// The number of lines that were left out before this one; `None` if this one is, too.
+    /// Returns the number of lines omitted before this one, or `None` if this line must be omitted
+    /// too.
     fn admit(&mut self, now: Duration) -> Option<u64> {
         if self.second != now.as_secs() {
             (self.second, self.written) = (now.as_secs(), 0);

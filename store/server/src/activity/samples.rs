@@ -1,4 +1,5 @@
-//! `tinykv.explain.Activity`: the figures of the dashboard, and locks that have been held for long.
+//! The `tinykv.explain.Activity` service: statistics for the dashboard, and a count of long-held
+//! locks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ use crate::reporting::Reporting;
 const CLIENTS_PER_REGION: usize = 3;
 const OLD_LOCK_MS: u64 = 60_000;
 
-/// Locks that one count looks at.
+/// Maximum number of locks examined in one count.
 const LOCKS_MAX: usize = 10_000;
 
 pub(crate) struct Samples {
@@ -131,7 +132,8 @@ impl activity_server::Activity for Samples {
     }
 }
 
-/// Reads the engine directly, so that no region wakes up.
+/// Counts long-held locks in regions led here. Reads the engine directly, so that no hibernating
+/// region wakes up.
 fn count_old_locks(
     Reporting {
         platform, clock, ..

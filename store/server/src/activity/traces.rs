@@ -1,5 +1,6 @@
-//! Sends calls to an OpenTelemetry collector. The id of a request is that of its trace, so its attempts on all stores
-//! stand together. Spans wait in a bounded queue, and are dropped when the collector does not keep up.
+//! Sends calls to an OpenTelemetry collector. The request id serves as the trace id, so a request's
+//! attempts on all stores appear in one trace. Spans wait in a bounded queue and are dropped if the
+//! collector does not keep up.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, UNIX_EPOCH};
@@ -47,7 +48,8 @@ impl Traces {
         })
     }
 
-    /// All stores choose the same requests. One without an id is chosen by its number here.
+    /// Returns whether to trace a request. The choice depends on the request id, so all stores
+    /// trace the same requests. A request without an id is chosen by its local sequence number.
     pub(super) fn samples(&self, id: u64, number: u64) -> bool {
         (if id == 0 { number + 1 } else { id }) % self.one_in == 0
     }

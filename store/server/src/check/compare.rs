@@ -1,4 +1,4 @@
-//! Which replicas differ.
+//! Compares the checksums of a region's replicas.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use tinykv_node::checksum::Sum;
 
 use super::Told;
 
-/// What replicas told, compared.
+/// The result of comparing the replicas' checksums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compared {
-    /// By peer id, with whether it differs from the majority of those that told; where there is no
-    /// majority, from anyone.
+    /// Each replica's report, ordered by peer id, and whether it differs from the majority of
+    /// reported checksums. If there is no majority, every reported checksum counts as different.
     pub replicas: Vec<(Told, bool)>,
 }
 
-/// Compares sums.
+/// Compares the checksums that the replicas reported.
 pub fn compare(mut told: Vec<Told>) -> Compared {
     told.sort_by_key(|told| told.peer.id);
     let identity = |sum: &Sum| {
@@ -50,17 +50,17 @@ pub fn compare(mut told: Vec<Told>) -> Compared {
 }
 
 impl Compared {
-    /// Whether some do not hold the same.
+    /// Returns whether any replica differs from the others.
     pub fn differs(&self) -> bool {
         self.replicas.iter().any(|(_, is_odd)| *is_odd)
     }
 
-    /// Whether all told.
+    /// Returns whether every replica reported a checksum.
     pub fn is_complete(&self) -> bool {
         self.replicas.iter().all(|(told, _)| told.sum.is_ok())
     }
 
-    /// Where they were compared; 0 if nobody told.
+    /// Returns the log index at which the replicas were compared, or 0 if none reported a checksum.
     pub fn index(&self) -> u64 {
         let told = self
             .replicas
@@ -69,7 +69,7 @@ impl Compared {
         told.map_or(0, |sum| sum.entry.index.0)
     }
 
-    /// What differs, for people.
+    /// Returns a human-readable description of the differences.
     pub fn sentence(&self) -> String {
         let odd = self.replicas.iter().filter(|(_, is_odd)| *is_odd);
         let odd =
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Peer ids with their CRCs; 0 for one that told none.
+    /// Compares peers given as (id, CRC) pairs. A CRC of 0 means that the peer reported none.
     fn compared(crcs: &[(u64, u32)]) -> Compared {
         let told = crcs.iter().map(|(id, crc32c)| Told {
             peer: Peer::voter(PeerId(*id), StoreId(id * 10)),

@@ -1,11 +1,11 @@
-//! How checks ended, as a metric.
+//! A metric for the outcomes of consistency checks.
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-/// How many ended how.
+/// Counters of consistency checks by outcome.
 #[derive(Debug, Default)]
 pub(super) struct Figures {
     checks: Family<Labels, Counter>,
@@ -16,16 +16,16 @@ struct Labels {
     outcome: Ended,
 }
 
-/// How a check ended.
+/// The outcome of a consistency check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(super) enum Ended {
-    /// All replicas hold the same.
+    /// All replicas hold the same data.
     Same,
-    /// Some do not.
+    /// Some replicas differ.
     Different,
-    /// Those that told do; others did not tell.
+    /// The replicas that reported a checksum agree, but some did not report one.
     Incomplete,
-    /// There was no check.
+    /// The check was refused.
     Refused,
 }
 

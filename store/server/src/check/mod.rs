@@ -1,22 +1,22 @@
-//! Whether all replicas of a region hold the same (F3).
+//! Consistency checks, which verify that all replicas of a region hold the same data (F3).
 //!
-//! The leader's store puts an entry into the region's log. Every replica that applies it sums up its
-//! state and data as of that entry, in the background ([`tinykv_node::checksum`]), and keeps the sum for
-//! whoever fetches it. The leader's store fetches its own and those of the other peers' stores, and
-//! compares ([`compare`]). It is the same index for all: no write has to stop, and a follower that is
-//! behind is compared when it gets there, if that is in time.
+//! The leader's store appends a check entry to the region's log. Every replica that applies it
+//! computes a checksum of its state and data as of that entry, in the background
+//! ([`tinykv_node::checksum`]), and keeps it to be fetched. The leader's store fetches its own
+//! checksum and those of the other peers, and compares them ([`compare`]). All replicas use the
+//! same log index, so writes need not stop. A lagging follower is compared if it reaches that index
+//! before the deadline.
 //!
-//! What differs is reported, in the answer, as an error in the log and by a metric
-//! (`tinykv_store_checks`), with region, index, peers and all sums; and nothing else is done. Which replica
-//! is wrong cannot be told for sure from sums: that a majority agrees makes it likely that the other
-//! one is, but a bug shared by two looks the same. Whoever looks after the cluster decides, and removes
-//! a peer by `region remove-peer`.
+//! A difference is only reported: in the response, as an error in the log and in a metric
+//! (`tinykv_store_checks`), with the region, index, peers and all checksums. Checksums cannot prove
+//! which replica is wrong. It is probably the one outside the majority, but a bug shared by two
+//! replicas looks the same. The operator decides, and removes a peer with `region remove-peer`.
 //!
-//! A replica that does not tell in time (its store is down, or busy with other checks) is no difference:
-//! it is named with the reason.
+//! A replica that does not report in time (its store is down, or busy with other checks) does not
+//! count as a difference. It is listed with the reason.
 //!
-//! Bounds: one check of a region at a time, and [`CHECKS_MAX`] per store as the leader's; of sums, see
-//! [`tinykv_node::checksum`].
+//! Limits: one check per region at a time, and [`CHECKS_MAX`] checks per leading store. For the
+//! limits on checksums, see [`tinykv_node::checksum`].
 
 pub mod compare;
 mod figures;
@@ -44,50 +44,50 @@ use crate::machine::RawMachine;
 use compare::Compared;
 use figures::{Ended, Figures};
 
-/// Checks that a store leads at once.
+/// Maximum number of checks that a store leads concurrently.
 pub const CHECKS_MAX: usize = 2;
 
-/// How long another store may take to be connected to.
+/// Timeout for connecting to another store.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 
-/// Of the time for a check, what is left for the answer.
+/// The part of a check's timeout that is reserved for returning the response.
 const WAY_BACK: Duration = Duration::from_millis(200);
 
-/// Why a region was not checked.
+/// The reason a region was not checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotChecked {
-    /// Ask the leader's store.
+    /// This store does not lead the region.
     #[error("this store does not lead region {0}; ask the store of its leader")]
     NotLeader(GroupId),
-    /// An earlier check of it is under way.
+    /// An earlier check of the region is still in progress.
     #[error("a check of region {0} is in progress; try again when it is done")]
     UnderWay(GroupId),
     /// See [`CHECKS_MAX`].
     #[error("this store is checking {CHECKS_MAX} regions, the most allowed; try again later")]
     Busy,
-    /// There is no such region here.
+    /// The region has no replica on this store.
     #[error("region {0} has no replica on this store; ask the placement driver for its stores")]
     UnknownRegion(GroupId),
-    /// The log did not take the entry.
+    /// The leader did not accept the check entry.
     #[error("region {group} rejected the consistency check: {reason}; try again")]
     NotTaken {
         /// The region.
         group: GroupId,
-        /// What the leader says.
+        /// The reason given by the leader.
         reason: String,
     },
 }
 
-/// What one replica told.
+/// One replica's report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     /// The replica.
     pub peer: Peer,
-    /// Its sum, or why it told none.
+    /// The replica's checksum, or the reason it reported none.
     pub sum: Result<Sum, String>,
 }
 
-/// Checks regions led here, and tells the sums of replicas here.
+/// Checks the regions that this store leads, and reports the checksums of local replicas.
 #[derive(Clone)]
 pub struct Checker {
     shared: Arc<Shared>,
@@ -101,7 +101,7 @@ struct Shared {
     figures: Figures,
 }
 
-/// Held while a region is checked.
+/// A guard that marks a region's check as in progress.
 struct UnderWay<'a> {
     checker: &'a Checker,
     group: GroupId,
@@ -114,7 +114,7 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Checker {
-    /// Nothing is under way.
+    /// Creates a checker with no checks in progress.
     pub fn new(
         node: NodeHandle<RawMachine>,
         env: Arc<dyn Env>,
@@ -131,15 +131,16 @@ impl Checker {
         }
     }
 
-    /// Adds its figures to a registry.
+    /// Registers the checker's metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.shared.figures.register(registry);
     }
 
-    /// Compares all replicas of a region led here; in so much time. Also the region as it was then.
+    /// Compares all replicas of a region that this store leads, within `time`. Returns the region
+    /// as of the check, and the comparison.
     ///
     /// # Errors
-    /// If there was no check.
+    /// Fails if the check could not be started.
     pub async fn check(
         &self,
         group: GroupId,
@@ -210,7 +211,7 @@ impl Checker {
         }
     }
 
-    /// Puts the check into the log; the region as it was there.
+    /// Proposes the check entry, and returns the region as of that entry.
     async fn propose(
         &self,
         group: GroupId,
@@ -273,7 +274,7 @@ impl Checker {
         })
     }
 
-    /// What a replica here summed up; waits until it has.
+    /// Waits for a local replica's checksum and returns it.
     pub async fn sum_here(&self, group: GroupId, check: u64) -> Result<Sum, String> {
         let sums = self.shared.node.checksums();
         sums.wait(group, check)

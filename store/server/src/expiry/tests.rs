@@ -1,4 +1,4 @@
-//! What leaves, and what must not yet.
+//! Tests which values compactions drop, and which they must still keep.
 
 use std::path::Path;
 
@@ -75,7 +75,7 @@ impl Store {
         self.lsm.settle().expect("compacted");
     }
 
-    /// Which of the keys are on disk or in memory, expired or not.
+    /// Returns the keys that are still stored on disk or in memory, whether expired or not.
     fn there<'a>(&self, keys: &[&'a str]) -> Vec<&'a str> {
         let snapshot = self.lsm.snapshot();
         let is_there = |user_key: &&&str| snapshot.get(&key(user_key)).expect("read").is_some();

@@ -1,28 +1,29 @@
-//! The boundary that divides a load best, if one divides it at all.
+//! Chooses the boundary that best divides a region's load, if there is one.
 //!
-//! For each key of the sample: how many requests lie below a boundary before it, how many above,
-//! and how many reach over it, which both parts would have to serve. The busier part's share of the
-//! sample is the score; the smallest wins, and must not exceed `SHARE_MAX`. The same boundary must
-//! also divide the newer half of the sample (`NEWER_SHARE_MAX`): inserts of ever larger keys look
-//! evenly spread, when looked at as a whole, but all that are to come lie above.
+//! Each sampled key gives a candidate boundary. Requests are counted as below it, above it, or
+//! crossing it; both parts would have to serve a crossing request. The score is the busier part's
+//! share of the sample. The lowest score wins, and must not exceed `SHARE_MAX`. The boundary must
+//! also divide the newer half of the sample (`NEWER_SHARE_MAX`), because inserts of ascending keys
+//! look evenly spread overall although all future ones fall above the boundary.
 
 use tinykv_keys::{Bounds, RoutingKey, engine};
 use tinykv_node::traffic::reservoir::Sample;
 
-/// Fewer requests tell nothing.
+/// Minimum number of sampled requests needed to choose a boundary.
 pub const SAMPLES_MIN: usize = 100;
-/// The busier part may get so much of the load at most.
+/// Maximum share of the load for the busier part.
 const SHARE_MAX: f64 = 0.75;
-/// And so much of the newer half of it, of which there are fewer samples.
+/// Maximum share of the sample's newer half for the busier part. It is higher because there are
+/// fewer samples.
 const NEWER_SHARE_MAX: f64 = 0.85;
 
-/// Why a load is not to be divided.
+/// The reason a load cannot be divided.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 pub enum NotDivided {
-    /// Too little was sampled.
+    /// Too few requests were sampled.
     #[error("{0} requests were sampled; {SAMPLES_MIN} are needed to find a boundary")]
     TooFewSamples(usize),
-    /// One key, or few neighbours that no boundary separates, have most of the load.
+    /// Most of the load is on one key, or on a few adjacent keys that no boundary separates.
     #[error("the best boundary leaves {percent} % of the load in one part: a key is hot")]
     OneKey {
         /// The share of the busier part.
@@ -34,24 +35,24 @@ pub enum NotDivided {
         /// The share of the busier part.
         percent: u32,
     },
-    /// The load moves through the keys.
+    /// The hot range moves through the key space.
     #[error("the hot range is moving; a split would not divide it")]
     Moves,
 }
 
-/// The requests of a sample, ready to be counted.
+/// The sampled requests, sorted for counting.
 struct Load {
-    /// The lowest key of each, in order. Nothing stands for the beginning of everything.
+    /// The lowest key of each request, sorted. An empty key is the start of the key space.
     firsts: Vec<Vec<u8>>,
-    /// The highest of each, in order; `None`, the end of everything, is last.
+    /// The highest key of each request, sorted. `None` is the end of the key space and sorts last.
     lasts: Vec<Option<Vec<u8>>>,
 }
 
-/// How a boundary would divide a load.
+/// The number of requests on each side of a boundary.
 struct Division {
     below: usize,
     above: usize,
-    /// Requests that reach over it.
+    /// Requests that cross the boundary.
     across: usize,
 }
 
@@ -89,22 +90,22 @@ impl Load {
 }
 
 impl Division {
-    /// Requests that the busier part would serve.
+    /// Returns the number of requests that the busier part would serve.
     fn busier(&self) -> usize {
         self.below.max(self.above) + self.across
     }
 
-    /// The same as a part of all.
+    /// Returns the busier part's share of all requests.
     fn share(&self) -> f64 {
         let all = self.below + self.above + self.across;
         self.busier() as f64 / all.max(1) as f64
     }
 }
 
-/// The boundary that divides the sampled load of a region best.
+/// Returns the boundary that best divides a region's sampled load.
 ///
 /// # Errors
-/// If none divides it.
+/// Fails if no boundary divides the load.
 pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, NotDivided> {
     if samples.len() < SAMPLES_MIN {
         return Err(NotDivided::TooFewSamples(samples.len()));
@@ -133,7 +134,7 @@ pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, Not
     }
 }
 
-/// Why no boundary is better than one that leaves such a share in one part.
+/// Diagnoses why even the best boundary leaves `share` of the load in one part.
 fn not_divided(samples: &[Sample], share: f64) -> NotDivided {
     let percent = (share * 100.0).round() as u32;
     let is_scan = |sample: &&Sample| sample.span.first != sample.span.last;

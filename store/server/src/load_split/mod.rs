@@ -1,21 +1,20 @@
-//! Regions that are busy are split where that divides their load.
+//! Splits busy regions at a key that divides their load.
 //!
-//! Once a second the flow of all regions is looked at. A region led here whose requests, or bytes in
-//! and out, stay above a threshold for some seconds ([`watch`]) is sampled meanwhile: a reservoir
-//! keeps an even choice of the keys and ranges that were asked for. Then a boundary is chosen that
-//! leaves about as much of the sample on either side ([`divide`]), and the region goes the way of all
-//! splits ([`crate::splitting`]).
+//! The traffic of all regions is checked once a second. A region led here is sampled while its
+//! requests, or its bytes read and written, stay above a threshold for a few seconds ([`watch`]). A
+//! reservoir keeps a uniform sample of the requested keys and ranges. A boundary is then chosen
+//! that leaves about half of the sample on each side ([`divide`]), and the region is split as usual
+//! ([`crate::splitting`]).
 //!
-//! Not every load can be divided. A single hot key, scans that reach over every boundary, and
-//! inserts at an end that moves on would leave one part as busy as the whole was: then nothing is
-//! split, and the reason is counted (`tinykv_store_load_splits`) and logged once. After either outcome
-//! the region is left alone for a while ([`watch::COOLDOWN`]): a split takes its time to show, and what
-//! could not be divided now will hardly be in a second.
+//! Not every load can be divided. A single hot key, scans that cross every boundary, or inserts of
+//! ascending keys would leave one part as busy as the whole region. In that case nothing is split,
+//! and the reason is counted (`tinykv_store_load_splits`) and logged once. After either outcome the
+//! region is ignored for a while ([`watch::COOLDOWN`]), because a split needs time to take effect
+//! and an indivisible load is unlikely to change within a second.
 //!
-//! Everything that decides is pure: time, rates and the seed of the reservoir are passed in.
+//! All decision logic is pure: the time, the rates and the reservoir's seed are passed in.
 //!
-//! Bounds: `SAMPLES_MAX` samples of a region that is watched; at most `SPLITS_MAX` splits are begun in
-//! a look.
+//! Limits: `SAMPLES_MAX` samples per watched region, and `SPLITS_MAX` splits started per check.
 
 pub mod divide;
 pub mod watch;
@@ -41,14 +40,14 @@ use crate::splitting::{Places, SplitReason};
 use divide::NotDivided;
 use watch::{Rate, Step, Thresholds, Watch};
 
-/// How often the flow of all regions is looked at.
+/// Interval at which the traffic of all regions is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Requests of which a boundary is chosen.
+/// Maximum number of sampled requests from which a boundary is chosen.
 const SAMPLES_MAX: usize = 512;
-/// Splits begun in one look; the rest is watched for longer.
+/// Maximum number of splits started in one check. Other busy regions are watched for longer.
 const SPLITS_MAX: usize = 4;
 
-/// How often a busy region was split, and why not.
+/// Counters of load splits, and of the reasons why busy regions were not split.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     outcomes: Family<Labels, Counter>,
@@ -59,12 +58,12 @@ struct Labels {
     outcome: Outcome,
 }
 
-/// What became of a region that stayed busy.
+/// The outcome for a region that stayed busy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 enum Outcome {
-    /// It was split.
+    /// The region was split.
     Split,
-    /// There was a boundary, but the split did not come about.
+    /// A boundary was found, but the split failed.
     Failed,
     /// See [`NotDivided::OneKey`].
     OneKey,
@@ -88,7 +87,7 @@ impl From<NotDivided> for Outcome {
 }
 
 impl Figures {
-    /// Adds them to a registry.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Busy regions: how often they were split, or why not";
         registry.register("tinykv_store_load_splits", help, self.outcomes.clone());
@@ -99,7 +98,7 @@ impl Figures {
     }
 }
 
-/// Looks at the flow of all regions until it is told to stop, and splits those that are busy.
+/// Monitors the traffic of all regions and splits the busy ones, until the store stops.
 pub async fn run(reporting: Reporting, thresholds: Thresholds, figures: Figures) {
     let mut looker = Looker {
         reporting,
@@ -121,7 +120,7 @@ struct Looker {
     reporting: Reporting,
     thresholds: Thresholds,
     figures: Figures,
-    /// Regions that are busy, or were a short time ago.
+    /// Regions that are busy, or recently were.
     watches: BTreeMap<GroupId, Watch>,
 }
 
@@ -140,7 +139,7 @@ impl Looker {
         }
     }
 
-    /// Whether a split was begun.
+    /// Advances the watch on one region, and returns whether a split was started.
     fn step(&mut self, found: &Found, now: Duration, may_split: bool) -> bool {
         let entry = &found.entry;
         let rate = Rate {

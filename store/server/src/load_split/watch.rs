@@ -1,32 +1,32 @@
-//! When a region is sampled, and when it is time to split it.
+//! Decides when to sample a region and when to split it.
 
 use std::time::Duration;
 
-/// A region that stays busy for so long is to be split; meanwhile it is sampled.
+/// Time for which a region must stay busy before it is split. It is sampled during this time.
 pub const BUSY_FOR: Duration = Duration::from_secs(5);
-/// For so long nothing is done after a region was split, or found not to be divisible.
+/// Time for which a region is ignored after it was split or found to be indivisible.
 pub const COOLDOWN: Duration = Duration::from_secs(20);
 
-/// From which load on a region is to be split; 0: not for this reason.
+/// Load thresholds for splitting a region. A threshold of 0 is disabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Thresholds {
-    /// Requests a second.
+    /// Requests per second.
     pub requests_per_s: u64,
-    /// Bytes a second, in and out.
+    /// Bytes read and written per second.
     pub bytes_per_s: u64,
 }
 
 /// The load of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// Requests a second.
+    /// Requests per second.
     pub requests_per_s: u64,
-    /// Bytes a second, in and out.
+    /// Bytes read and written per second.
     pub bytes_per_s: u64,
 }
 
 impl Thresholds {
-    /// Whether a load is above one of them.
+    /// Returns whether `rate` reaches either threshold.
     pub fn are_exceeded(&self, rate: Rate) -> bool {
         let exceeds = |rate, threshold| threshold > 0 && rate >= threshold;
         exceeds(rate.requests_per_s, self.requests_per_s)
@@ -34,29 +34,30 @@ impl Thresholds {
     }
 }
 
-/// What is to be done now.
+/// The next action for a watched region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing new.
+    /// Do nothing.
     Nothing,
-    /// Begin to sample.
+    /// Start sampling.
     Begin,
-    /// Give up sampling: the region is not busy any more.
+    /// Stop sampling, because the region is no longer busy.
     End,
-    /// It stayed busy: choose a boundary.
+    /// Choose a boundary, because the region stayed busy.
     Choose,
 }
 
-/// One region that is busy, or was.
+/// The state of one region that is busy, or recently was.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Watch {
     busy_since: Option<Duration>,
-    /// Nothing is done before.
+    /// The end of the cooldown.
     rests_until: Duration,
 }
 
 impl Watch {
-    /// Takes note of a look at the region. Its turn to be split may have to wait (`may_split`).
+    /// Records whether the region is over a threshold, and returns the next action. A split that is
+    /// due is deferred while `may_split` is false.
     pub fn observe(&mut self, is_over: bool, may_split: bool, now: Duration) -> Step {
         if now < self.rests_until {
             return Step::Nothing;
@@ -80,7 +81,7 @@ impl Watch {
         }
     }
 
-    /// Whether there is nothing left to remember.
+    /// Returns whether the region is neither busy nor in its cooldown, so the watch can be dropped.
     pub fn is_over(&self, now: Duration) -> bool {
         self.busy_since.is_none() && now >= self.rests_until
     }
@@ -90,7 +91,8 @@ impl Watch {
 mod tests {
     use super::*;
 
-    /// What happens in looks one second apart: `1` over, `0` not.
+    /// Returns the steps for observations one second apart, where `1` is over the threshold and `0`
+    /// is not.
     fn steps(looks: &str) -> String {
         let mut watch = Watch::default();
         let step = |(second, look): (usize, char)| {

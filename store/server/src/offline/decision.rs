@@ -1,4 +1,4 @@
-//! Whether a region needs help, and which of its replicas it goes on with. Pure.
+//! Decides whether a region needs recovery, and from which replica. Pure.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,48 +10,49 @@ use tinykv_replica::{Peer, RegionState, continue_without};
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) peer: Peer,
-    /// The region after all of the log was applied.
+    /// The region's state after applying the whole log.
     pub(super) state: RegionState,
-    /// The last entry that is there.
+    /// The replica's last entry.
     pub(super) last: EntryId,
-    /// The newest term it knows.
+    /// The latest term that the replica knows.
     pub(super) term: Term,
-    /// Whether it takes no part until it is replaced.
+    /// Whether the replica is damaged, and so inactive until it is replaced.
     pub(super) is_damaged: bool,
-    /// Why its log cannot be applied to its end; such a replica cannot go on.
+    /// The reason the log cannot be fully applied, if any. The region cannot be recovered from such
+    /// a replica.
     pub(super) problem: Option<String>,
 }
 
-/// What becomes of a region.
+/// The recovery decision for a region.
 #[derive(Debug)]
 pub(super) enum Decision {
-    /// It has a majority of healthy replicas here.
+    /// The directories hold a majority of healthy replicas, so no recovery is needed.
     Whole,
-    /// It cannot go on with any replica here, for this reason.
+    /// The region cannot be recovered from any of these replicas, for the given reason.
     Blocked(String),
-    /// It goes on.
+    /// The region can be recovered.
     Continue(Continuation),
 }
 
-/// How a region goes on.
+/// The plan for recovering a region.
 #[derive(Debug)]
 pub(super) struct Continuation {
-    /// Which of the views has the longest log.
+    /// Index of the view with the most up-to-date log.
     pub(super) best: usize,
-    /// The peers that stay.
+    /// The peers that remain members.
     pub(super) survivors: Vec<Peer>,
-    /// Those that are given up for good.
+    /// The peers that are permanently removed.
     pub(super) given_up: Vec<Peer>,
-    /// To be added to the log of the best, as committed.
+    /// Entries to append to the best replica's log as committed.
     pub(super) entries: Vec<Entry>,
-    /// The term of these entries, newer than any that a replica here has seen.
+    /// The term of these entries, newer than any term that the available replicas have seen.
     pub(super) term: Term,
 }
 
-/// Decides by all replicas of a region that there are; at least one.
+/// Decides how to recover a region, given all of its available replicas (at least one).
 ///
-/// The replica with the highest last term, and then the longest log, has everything that any other one
-/// here knows to be committed, as in an election.
+/// As in an election, the replica with the highest last term, and then the longest log, has every
+/// entry that any other available replica knows to be committed.
 pub(super) fn decide(views: &[View]) -> Decision {
     let version = |view: &View| {
         let epoch = view.state.region.epoch;
@@ -102,7 +103,8 @@ pub(super) fn decide(views: &[View]) -> Decision {
     }
 }
 
-/// Whether these peers can elect a leader: a majority of each half of the membership.
+/// Returns whether these peers can elect a leader, which takes a majority in each half of a joint
+/// configuration.
 fn has_majority(view: &View, peers: &BTreeSet<PeerId>) -> bool {
     let configuration = view.state.region.configuration();
     let halves = [&configuration.voters, &configuration.voters_outgoing];
@@ -141,7 +143,7 @@ mod tests {
         }
     }
 
-    /// The best view, the survivors, the new term.
+    /// Returns the best view, the survivors and the new term.
     fn continued(views: &[View]) -> (usize, Vec<u64>, u64) {
         match decide(views) {
             Decision::Continue(it) => {

@@ -1,15 +1,15 @@
-//! Reading and mending the data directory of a store that does not run.
+//! Reads and repairs a stopped store's data directory.
 //!
-//! * `overlay`, `pages`: an environment in which a directory can be opened without being changed.
-//! * `replay`: what was applied and not flushed is applied again.
-//! * `pieces`: which keys are read from which region. Pure.
-//! * `transactions`: the values of transactional keys.
-//! * [`StoppedStore`]: all of that, and what is damaged.
-//! * [`Recovery`]: how regions go on without a majority of their voters. `decision` is pure.
+//! * `overlay`, `pages`: an environment that opens a directory without modifying it.
+//! * `replay`: reapplies the entries that were applied but not flushed.
+//! * `pieces`: assigns each key to the region it is read from. Pure.
+//! * `transactions`: reads the values of transactional keys.
+//! * [`StoppedStore`]: combines these and reports damage.
+//! * [`Recovery`]: recovers regions that have lost a majority of their voters. `decision` is pure.
 //!
-//! A directory holds one replica of each of its regions, as old as that replica was. What is damaged
-//! is left out and named. Where a table is damaged, nothing is shown that it may have replaced or
-//! removed; where the log is, a region is shown as it was before the damaged place.
+//! A directory holds one replica of each of its regions, and that replica may be stale. Damaged
+//! data is skipped and reported. If a table is damaged, older data that it may have replaced or
+//! removed is hidden. If the log is damaged, a region is shown as it was before the damaged entry.
 
 mod decision;
 mod overlay;
@@ -42,42 +42,42 @@ use pieces::Piece;
 pub use recovery::{Blocked, Continued, Recovery};
 use replay::Replica;
 
-/// Segments of the log in memory, at most: opening and applying write some.
+/// Maximum number of in-memory log segments. Opening and replaying the log write some.
 const SEGMENTS_MAX: u32 = 1 << 16;
 
-/// Bytes of blocks kept in memory. Everything is read once, in order.
+/// Size of the block cache in bytes. Everything is read once, in order.
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// Why a directory cannot be read at all.
+/// An error that prevents reading a directory at all.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
-    /// A store works in it.
+    /// A running store is using the directory.
     #[error("{} is in use by a running process; stop the store first", .0.display())]
     InUse(PathBuf),
-    /// It is something else.
-    #[error("{} is no data directory of a store", .0.display())]
+    /// The directory is not a store's data directory.
+    #[error("{} is not a store's data directory", .0.display())]
     NotAStore(PathBuf),
-    /// Neither log nor tree can be opened.
+    /// Neither the log nor the LSM tree can be opened.
     #[error("{dir}: nothing in it can be read: {cause}", dir = .dir.display())]
     Unreadable {
         /// The directory.
         dir: PathBuf,
-        /// Why.
+        /// The underlying error.
         cause: String,
     },
 }
 
-/// Something of which data is, or may be, missing.
+/// A damaged location from which data is, or may be, missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The file or directory.
     pub path: PathBuf,
-    /// Where in the file, in bytes from its start.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// What is wrong.
+    /// A description of the damage.
     pub what: String,
-    /// The first and the last user key that are out of reach, if it is known that only keys in
-    /// between are. An empty last key: up to the end.
+    /// The first and last affected user keys, if the damage is known to be confined to that range.
+    /// An empty last key means the end of the key space.
     pub keys: Option<(Bytes, Bytes)>,
 }
 
@@ -93,16 +93,17 @@ impl fmt::Display for Damage {
     }
 }
 
-/// The directory of a stopped store, open for reading. It stays as it is, and locked.
+/// A stopped store's directory, open for reading. It stays locked and is not modified.
 #[derive(Debug)]
 pub struct StoppedStore {
     dir: PathBuf,
     lsm: Lsm,
-    /// What an earlier process said when an fsync failed: all replicas count as damaged.
+    /// The marker that an earlier process left after a failed fsync. If present, all replicas count
+    /// as damaged.
     failed_sync: Option<String>,
-    /// Damage found when it was opened.
+    /// Damage found while opening the directory.
     damage: Vec<Damage>,
-    /// Damage met while reading tables.
+    /// Damage found while reading tables.
     losses: Losses,
     replicas: BTreeMap<GroupId, Replica>,
     /// The state of each region that has one.
@@ -115,10 +116,10 @@ pub struct StoppedStore {
 }
 
 impl StoppedStore {
-    /// Opens a directory and applies what its log holds, all in memory.
+    /// Opens a directory and replays its log, entirely in memory.
     ///
     /// # Errors
-    /// See [`OfflineError`]; what is damaged in part is no error but in [`StoppedStore::damage`].
+    /// See [`OfflineError`]. Partial damage is not an error; [`StoppedStore::damage`] reports it.
     pub fn open(dir: &Path) -> Result<StoppedStore, OfflineError> {
         let env = Overlay::shared();
         let mut damage = Vec::new();
@@ -159,12 +160,12 @@ impl StoppedStore {
         })
     }
 
-    /// Gives every pair of a range of user keys to `each`, in order, until that breaks off, with the
-    /// moment it expires, if it does: in milliseconds since 1970. An empty `upper` is the end of all
-    /// keys. Expired values are left out.
+    /// Calls `each` for every unexpired pair in a range of user keys, in order, until it breaks.
+    /// The third argument is the pair's expiry, if any, in milliseconds since the Unix epoch. An
+    /// empty `upper` means unbounded.
     ///
     /// # Errors
-    /// [`OfflineError::Unreadable`] for what has nothing to do with the contents of the directory.
+    /// Returns [`OfflineError::Unreadable`] for failures other than damaged contents.
     pub fn read<B>(
         &self,
         lower: &[u8],
@@ -202,7 +203,7 @@ impl StoppedStore {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Everything that is damaged, as far as it was met.
+    /// Returns all damage found so far.
     pub fn damage(&self) -> Vec<Damage> {
         let lost = self.losses.all().into_iter().map(|loss| Damage {
             path: loss.file,
@@ -231,13 +232,13 @@ impl StoppedStore {
             .collect()
     }
 
-    /// How many regions have a replica here.
+    /// Returns the number of regions that have a replica in the directory.
     pub fn regions(&self) -> usize {
         self.regions.len()
     }
 
-    /// Entries at the ends of logs that are shown, though this replica does not know that they were
-    /// committed.
+    /// Returns the number of trailing log entries that were applied although their replica does not
+    /// know them to be committed.
     pub fn uncertain_entries(&self) -> u64 {
         let replicas = self.replicas.values();
         let uncertain = |it: &Replica| it.applied.index.0.saturating_sub(it.committed.0);
@@ -245,7 +246,8 @@ impl StoppedStore {
     }
 }
 
-/// Refuses what is no store's directory, and one that is in use. Returns the marker of a failed fsync.
+/// Checks that `dir` is a store's data directory and is not in use. Returns the marker of a failed
+/// fsync, if any.
 fn check_identity(
     env: &Arc<dyn Env>,
     dir: &Path,
@@ -286,7 +288,7 @@ fn unreadable(dir: &Path, cause: &dyn fmt::Display) -> OfflineError {
     }
 }
 
-/// Log and tree, and what the log held for the tree.
+/// Opens the log and the LSM tree, and replays the log into the tree.
 fn open_whole(
     env: &Arc<dyn Env>,
     dir: &Path,
@@ -318,7 +320,7 @@ fn open_whole(
     Ok((engine, replicas))
 }
 
-/// The tree alone.
+/// Opens only the LSM tree.
 fn open_tree(env: &Arc<dyn Env>, dir: &Path, damage: &mut Vec<Damage>) -> Result<Lsm, LsmError> {
     loop {
         let options = EngineOptions::default().lsm;
@@ -329,8 +331,8 @@ fn open_tree(env: &Arc<dyn Env>, dir: &Path, damage: &mut Vec<Damage>) -> Result
     }
 }
 
-/// Puts an empty file in the place of a table that is missing: the tree opens, and the table is
-/// found damaged when it is read.
+/// Replaces a missing table with an empty file, so that the tree opens and the table is reported as
+/// damaged when it is read.
 fn replace_missing(
     env: &Arc<dyn Env>,
     error: LsmError,
@@ -367,7 +369,7 @@ fn of_engine(dir: &Path, error: &EngineError) -> Damage {
     }
 }
 
-/// The states of all regions in the tree, and whether each could be read.
+/// Reads the states of all regions in the tree. Also returns whether all of them could be decoded.
 fn read_states(lsm: &Lsm, losses: &Losses) -> Result<(Vec<RegionState>, bool), LsmError> {
     let (mut states, mut all_known) = (Vec::new(), true);
     let range = space::region_states();
@@ -383,7 +385,7 @@ fn read_states(lsm: &Lsm, losses: &Losses) -> Result<(Vec<RegionState>, bool), L
     Ok((states, all_known))
 }
 
-/// The replicated time of a region.
+/// Returns a region's replicated time.
 fn time_of(state: &RegionState) -> PlacementTime {
     MachineState::decode(&state.machine)
         .unwrap_or_default()

@@ -1,8 +1,8 @@
-//! A directory that is read but never changed: what is written over it stays in memory.
+//! A copy-on-write environment that reads from disk and keeps all writes in memory.
 //!
-//! Log and tree write when they open: a new segment, a new MANIFEST, the removal of what a crash
-//! left. Over this environment they open a directory as they always do, and not a byte of it
-//! changes, so it may also be read-only. The memory it takes is that of what is written; zeros take
+//! The log and the LSM tree write when they open: they create a segment and a MANIFEST, and remove
+//! files left by a crash. In this environment they open a directory as usual without changing a
+//! byte, so the directory may even be read-only. Memory use equals the amount written. Zeros use
 //! none, since the log fills whole segments with them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,36 +17,36 @@ use tinykv_env::{DirEntry, DirLock, Env, File, FileHandle, OsEnv};
 
 use super::pages::Pages;
 
-/// Space that is always said to be there: nothing is written to any disk.
+/// The free space that is always reported, since nothing is written to disk.
 const SPACE_BYTES: u64 = 1 << 50;
 
-/// The environment. Paths outside the directories that are read behave alike.
+/// The overlay environment. It applies to all paths, not only the directories being read.
 #[derive(Debug)]
 pub(crate) struct Overlay {
-    /// Clock and randomness.
+    /// The real environment, for the clock and randomness.
     system: Arc<dyn Env>,
     names: Mutex<Names>,
 }
 
-/// What names stand for, where that differs from the disk.
+/// The changes to the file system's namespace, relative to the disk.
 #[derive(Debug, Default)]
 struct Names {
-    /// Files that were created or opened; `None`: removed.
+    /// Files that were created or opened. `None` marks a removed file.
     files: BTreeMap<PathBuf, Option<Arc<Contents>>>,
     /// Directories that were created.
     directories: BTreeSet<PathBuf>,
 }
 
-/// What a file holds, whatever its names are.
+/// The contents of a file, shared by all of its hard links.
 #[derive(Debug)]
 struct Contents {
-    /// What the disk holds of it; `None` for a new file.
+    /// The underlying file on disk, or `None` for a new file.
     base: Option<fs::File>,
     pages: RwLock<Pages>,
 }
 
 impl Overlay {
-    /// Nothing is written yet.
+    /// Creates an empty overlay.
     pub(crate) fn shared() -> Arc<dyn Env> {
         Arc::new(Overlay {
             system: OsEnv::shared(),
@@ -56,7 +56,7 @@ impl Overlay {
 }
 
 impl Names {
-    /// What a name stands for, opened if need be.
+    /// Returns the contents of the file at `path`, opening it if necessary.
     fn open(&mut self, path: &Path) -> io::Result<Arc<Contents>> {
         match self.files.get(path) {
             Some(Some(contents)) => return Ok(Arc::clone(contents)),
@@ -188,8 +188,8 @@ impl Env for Overlay {
         Ok(())
     }
 
-    /// Takes the lock that is there, so that no process changes the directory meanwhile. A
-    /// directory without the file was never in use.
+    /// Locks the existing lock file, so that no process modifies the directory meanwhile. A
+    /// directory without a lock file was never in use.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         let path = path.join("LOCK");
         let file = match fs::File::open(&path) {
@@ -221,7 +221,7 @@ impl Env for Overlay {
     }
 }
 
-/// Held as long as the directory is read.
+/// The directory lock, held while the directory is read.
 #[derive(Debug)]
 struct Lock(#[expect(dead_code, reason = "the lock goes with the open file")] Option<fs::File>);
 
@@ -280,7 +280,7 @@ impl File for Handle {
     }
 }
 
-/// The same error, naming the path.
+/// Adds the path to an error's message.
 fn error(path: &Path, cause: io::Error) -> io::Error {
     io::Error::new(cause.kind(), format!("{}: {cause}", path.display()))
 }

@@ -1,4 +1,4 @@
-//! What was written over a file, page by page.
+//! In-memory pages that overlay a file on disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,14 +11,14 @@ const PAGE_BYTES: usize = 4 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Pages {
     len: u64,
-    /// Up to here pages that were not written are those of the disk; behind it they are zeros.
+    /// Unwritten pages are read from disk up to this offset, and are zeros beyond it.
     base_len: u64,
-    /// Written pages by their number; `None`: nothing but zeros.
+    /// Written pages by page number. `None` is a page of zeros.
     written: BTreeMap<u64, Option<Box<[u8; PAGE_BYTES]>>>,
 }
 
 impl Pages {
-    /// Nothing is written over a file of this length.
+    /// Creates an empty overlay for a file of `len` bytes.
     pub(super) fn over(len: u64) -> Pages {
         Pages {
             len,
@@ -31,7 +31,7 @@ impl Pages {
         self.len
     }
 
-    /// Reads up to the end of the file.
+    /// Reads into `buf`, stopping at the end of the file.
     pub(super) fn read(
         &self,
         base: Option<&fs::File>,
@@ -41,7 +41,7 @@ impl Pages {
         let count = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let count = count.min(buf.len());
         let buf = &mut buf[..count];
-        // Whole stretches that were not written come from the disk in one read.
+        // Each run of unwritten pages is read from disk in one call.
         let mut at = 0;
         while at < count {
             let position = offset + at as u64;
@@ -109,7 +109,7 @@ impl Pages {
         Ok(())
     }
 
-    /// A page to be changed.
+    /// Returns a page for writing, loading it first if necessary.
     fn page(&mut self, base: Option<&fs::File>, page: u64) -> io::Result<&mut [u8; PAGE_BYTES]> {
         let zeros = || Box::new([0; PAGE_BYTES]);
         let bytes = match self.written.remove(&page) {
@@ -123,7 +123,7 @@ impl Pages {
         Ok(self.written.entry(page).or_default().insert(bytes))
     }
 
-    /// Reads what the disk holds, and zeros behind it.
+    /// Reads from the file on disk, filling with zeros beyond its end.
     fn read_base(&self, base: Option<&fs::File>, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let there = usize::try_from(self.base_len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let (there, behind) = buf.split_at_mut(there.min(buf.len()));
@@ -135,7 +135,7 @@ impl Pages {
     }
 }
 
-/// The page of a position, and where in it that is.
+/// Splits a file position into a page number and an offset within the page.
 fn place(position: u64) -> (u64, usize) {
     let page_bytes = PAGE_BYTES as u64;
     (position / page_bytes, (position % page_bytes) as usize)

@@ -1,7 +1,7 @@
-//! Which keys are read from which region.
+//! Assigns each key to the region it is read from.
 //!
-//! Replicas of one store may overlap: one that lagged when its region was split still holds what a
-//! child has by now. Each key is read from the region of the newest range, once.
+//! The replicas on one store may overlap: a replica that lagged behind a split still holds keys
+//! that belong to a child region. Each key is read once, from the region with the newest range.
 
 use std::cmp::Reverse;
 
@@ -13,17 +13,17 @@ use super::time_of;
 use crate::space::Space;
 use crate::value::PlacementTime;
 
-/// Keys that are read in one go.
+/// A key range that is read in one pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// Engine keys.
+    /// The range, in engine keys.
     pub(super) range: KeyRange,
-    /// The latest time that is known there.
+    /// The latest time known for the range.
     pub(super) time: PlacementTime,
 }
 
-/// The pieces of a range of user keys, in order and disjoint. With `all`, also what lies in no
-/// region.
+/// Divides a range of user keys into sorted, disjoint pieces. If `all` is set, keys outside every
+/// region are included.
 pub(super) fn pieces(regions: &[RegionState], lower: &[u8], upper: &[u8], all: bool) -> Vec<Piece> {
     pieces_of(regions, all, &|region| {
         Space::Plain.clamp(region, lower, upper)
@@ -49,7 +49,7 @@ pub(super) fn pieces_of(
     pieces
 }
 
-/// Adds what a region has of a range and no piece has yet.
+/// Adds the parts of `whole` that no existing piece covers.
 fn add(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
     let Some(whole) = whole else {
         return;
@@ -80,13 +80,13 @@ fn add(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
     pieces.sort_by(|a, b| a.range.start.cmp(&b.range.start));
 }
 
-/// The user keys of a region; `None` if there are none.
+/// Returns a region's range of user keys, or `None` if it has none.
 pub(super) fn keys_of(region: &Region) -> Option<(Bytes, Bytes)> {
     let range = Space::Plain.clamp(region, b"", b"")?;
     user_keys(&range.start, &range.end)
 }
 
-/// A stretch of engine keys as users know it; `None` if none of their keys are in it.
+/// Converts a range of engine keys to user keys. Returns `None` if it contains no user keys.
 pub(super) fn user_keys(first: &[u8], last: &[u8]) -> Option<(Bytes, Bytes)> {
     let all = Space::Plain.clamp(&Region::default(), b"", b"")?;
     if last < all.start.as_ref() || first >= all.end.as_ref() {

@@ -1,12 +1,12 @@
-//! An operator lets regions go on that have lost a majority of their voters.
+//! Operator-initiated recovery of regions that have lost a majority of their voters.
 //!
-//! Which replica goes on, and with whom, is decided by what all directories hold together. Then the log
-//! of that replica is continued by committed changes of membership ([`tinykv_replica::continue_without`])
-//! and, where it was marked as damaged, the mark is taken back. Each region is one durable step, so
-//! an interrupted recovery is completed by the next one.
+//! The replica to recover from, and the peers that remain, are chosen from the contents of all
+//! directories together. Committed membership changes are then appended to that replica's log
+//! ([`tinykv_replica::continue_without`]), and its damage mark, if any, is cleared. Each region is
+//! recovered in one durable step, so rerunning an interrupted recovery completes it.
 //!
-//! The peers that are given up are no members from then on, at a newer epoch: their votes count no
-//! more, and if one comes back after all it is told so and removes itself.
+//! The removed peers are not members of the new epoch, so their votes no longer count. If one
+//! returns after all, it is informed of its removal and destroys itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,67 +25,68 @@ use tinykv_wal::{Batch, Record};
 use super::decision::{Continuation, Decision, View, decide};
 use super::{OfflineError, StoppedStore, pieces, unreadable};
 
-/// What would be done to the directories of some stopped stores.
+/// A recovery plan for the directories of some stopped stores.
 #[derive(Debug)]
 pub struct Recovery {
-    /// Regions that go on without a majority of their voters.
+    /// Regions that will continue without a majority of their voters.
     pub continued: Vec<Continued>,
-    /// Regions that cannot go on with what is there.
+    /// Regions that cannot be recovered from these directories.
     pub blocked: Vec<Blocked>,
-    /// How many regions need nothing.
+    /// Number of regions that need no recovery.
     pub whole: usize,
 }
 
-/// A region that goes on.
+/// A region that will be recovered.
 #[derive(Debug)]
 pub struct Continued {
     /// The region.
     pub region: u64,
-    /// Its first user key and its end, which is empty for the end of all keys; `None` if it has none.
+    /// The region's range of user keys, or `None` if it has none. An empty end means unbounded.
     pub keys: Option<(Bytes, Bytes)>,
     /// The directory of the replica with the longest log.
     pub dir: PathBuf,
     /// The store of that replica.
     pub store: u64,
-    /// Its last entry: index and term.
+    /// The index and term of that replica's last entry.
     pub last: (u64, u64),
-    /// Stores whose replicas stay.
+    /// Stores whose replicas remain members.
     pub survivors: Vec<u64>,
-    /// Stores whose replicas are given up.
+    /// Stores whose replicas are removed from the region.
     pub given_up: Vec<u64>,
-    /// Whether the replica was marked as damaged: more than its last writes may be missing.
+    /// Whether the replica was marked as damaged, in which case more than its last writes may be
+    /// missing.
     pub was_damaged: bool,
     step: Step,
 }
 
-/// A region that cannot go on.
+/// A region that cannot be recovered.
 #[derive(Debug)]
 pub struct Blocked {
     /// The region.
     pub region: u64,
     /// As in [`Continued::keys`].
     pub keys: Option<(Bytes, Bytes)>,
-    /// Why.
+    /// The reason the region cannot be recovered.
     pub reason: String,
 }
 
-/// What is written for a region.
+/// The changes to write to one region's log.
 #[derive(Debug)]
 struct Step {
     group: GroupId,
-    /// The last entry that the log must have, as it was when all was decided.
+    /// The log's last entry at planning time. It must be unchanged when the step is written.
     log_last: EntryId,
-    /// What the log has to begin behind, if the tree is ahead of it.
+    /// The entry up to which to truncate the log, if the tree is ahead of the log.
     truncate: Option<EntryId>,
     entries: Vec<Entry>,
     hard_state: HardState,
 }
 
 impl Recovery {
-    /// Looks at the directories of stopped stores and decides; changes nothing.
+    /// Inspects the directories of stopped stores and plans their recovery, without modifying them.
     ///
     /// # Errors
-    /// One of them cannot be read or is in use.
+    /// Fails if a directory cannot be read or is in use.
     pub fn plan(dirs: &[PathBuf]) -> Result<Recovery, OfflineError> {
         let stores: Vec<StoppedStore> = dirs
             .iter()
@@ -94,7 +95,7 @@ impl Recovery {
         let mut regions: BTreeMap<GroupId, Vec<(&StoppedStore, View)>> = BTreeMap::new();
         for store in &stores {
             if store.replicas.is_empty() && !store.regions.is_empty() {
-                let cause = "its log cannot be applied, so no region can go on from here; `export \
+                let cause = "its log cannot be applied, so no region can be recovered from it; `export \
                              --data-dir` saves what the tables hold";
                 return Err(unreadable(&store.dir, &cause));
             }
@@ -130,11 +131,11 @@ impl Recovery {
         Ok(recovery)
     }
 
-    /// Does what was planned, durably. The stores can be started afterwards.
+    /// Executes the plan durably. The stores can be started afterwards.
     ///
     /// # Errors
-    /// A directory has changed since, or cannot be written. What was done before stays; another plan
-    /// completes it.
+    /// Fails if a directory has changed since planning, or cannot be written. Completed steps
+    /// remain in effect, and a new plan finishes the recovery.
     pub fn carry_out(&self) -> Result<(), Failure> {
         let mut by_dir: BTreeMap<&Path, Vec<&Continued>> = BTreeMap::new();
         for continued in &self.continued {
@@ -147,13 +148,13 @@ impl Recovery {
 }
 
 impl StoppedStore {
-    /// Every replica that knows its region.
+    /// Returns a view of every replica that has a region state.
     fn views(&self) -> impl Iterator<Item = (GroupId, View)> {
         self.regions.iter().filter_map(|state| {
             let group = state.region.id;
             let replica = self.replicas.get(&group)?;
             let is_ahead = (replica.last).is_some_and(|last| replica.applied.index > last.index);
-            // What is applied and flushed needs no log; the log begins anew behind it.
+            // Applied and flushed data needs no log, so the log restarts after it.
             let problem = replica.problem.clone().filter(|_| !is_ahead);
             let view = View {
                 peer: replica.peer,
@@ -179,7 +180,7 @@ impl StoppedStore {
         let keys = pieces::keys_of(&view.state.region);
         let log_last = self.replicas.get(&group).and_then(|replica| replica.last);
         let Some(log_last) = log_last else {
-            let reason = "it was born in a split that its parent has yet to apply: start the stores \
+            let reason = "it comes from a split that its parent has yet to apply: start the stores \
                           once, stop them, and recover again";
             return Err(Blocked {
                 region: group.0,
@@ -214,10 +215,10 @@ impl StoppedStore {
     }
 }
 
-/// Continues the logs of some regions of one store.
+/// Appends the recovery entries to the logs of the given regions in one store.
 fn write(path: &Path, regions: &[&Continued]) -> Result<(), Failure> {
     let dir = DataDir::open(OsEnv::shared(), path, Role::Store)?;
-    // As the next start would: a failed fsync, if there was one, is put on record in the log.
+    // Open the storage as the next start would, which records any failed fsync in the log.
     drop(Storage::open(&dir, EngineOptions::default())?);
     let failed = |error: EngineError| Failure::storage(format!("{}: {error}", path.display()));
     let opened = Engine::open(

@@ -1,8 +1,9 @@
-//! What was applied but not flushed is applied again, by the code that does it in a store.
+//! Reapplies entries that were applied but not flushed, using the same code as a running store.
 //!
-//! The shard is given everything it asks for and no message, so it neither leads nor follows: it
-//! applies its logs and stands still. A log may end with entries of which a single replica does not
-//! know whether they are committed. They are applied, too: an acknowledged write may be among them.
+//! The shard's storage requests are served but it receives no messages, so it neither leads nor
+//! follows: it applies its logs and then idles. A log may end with entries that a single replica
+//! does not know to be committed. These are applied too, because they may include an acknowledged
+//! write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,31 +21,32 @@ use tinykv_wal::Wal;
 use crate::command::Reply;
 use crate::machine::RawMachine;
 
-/// Ticks without progress after which what is left is taken to wait for other stores.
+/// Number of ticks without progress after which the remaining entries are assumed to be waiting for
+/// other stores.
 const IDLE_TICKS_MAX: u32 = 3;
 
-/// More ticks than a replay takes: no group calls an election.
+/// An election timeout longer than any replay, so that no group starts an election.
 const ELECTION_TICKS: u32 = 1 << 16;
 
 /// One replica after its log was applied.
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) peer: Peer,
-    /// The newest term it knows.
+    /// The latest term that the replica knows.
     pub(super) term: Term,
     /// The last entry applied.
     pub(super) applied: EntryId,
-    /// The last entry of its log; none if the log holds nothing of it.
+    /// The last entry of the replica's log, or `None` if the log has no records for it.
     pub(super) last: Option<EntryId>,
     /// The last entry that is known to be committed.
     pub(super) committed: LogIndex,
-    /// Why not all of the log could be applied.
+    /// The reason the log could not be fully applied, if any.
     pub(super) problem: Option<String>,
-    /// Whether it is marked as damaged: it takes no part in its region.
+    /// Whether the replica is marked as damaged, and so does not participate in its region.
     pub(super) is_damaged: bool,
 }
 
-/// Applies all logs as far as possible. What comes of it stands in the tree.
+/// Applies all logs as far as possible, writing the results to the LSM tree.
 pub(super) fn replay(
     engine: &Engine,
     wal: &mut Wal,
@@ -85,7 +87,7 @@ pub(super) fn replay(
     Ok(replay.replicas(groups))
 }
 
-/// A group as its shard is to see it: nothing is damaged, and all of its log is committed.
+/// Prepares a group for replay: clears its damage mark and treats its whole log as committed.
 fn to_apply(group: GroupId, found: &GroupRecovery) -> RecoveredReplica {
     let mut log = found.log.clone();
     log.damaged = false;
@@ -117,7 +119,7 @@ impl Replay<'_> {
         let (mut idle_ticks, mut before) = (0, self.engine.lsm().snapshot().sequence());
         loop {
             if self.inbox.is_empty() {
-                // Some entries are applied in a run of their own, a tick at the latest.
+                // Some entries are applied in a separate run, at the latest on the next tick.
                 let now = self.engine.lsm().snapshot().sequence();
                 idle_ticks = if now == before { idle_ticks + 1 } else { 0 };
                 before = now;
@@ -133,7 +135,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Messages get lost, and data of removed peers stays.
+    /// Executes the shard's effects, except that messages are dropped and the data of removed peers
+    /// is kept.
     fn carry_out(&mut self, effects: Effects<Reply>) -> Result<(), EngineError> {
         effects.carry_out(|effect| {
             match effect {
@@ -168,7 +171,7 @@ impl Replay<'_> {
         Event::EntriesFetched { request, entries }
     }
 
-    /// Groups that live after the replay.
+    /// Returns the replicas that exist after the replay.
     fn replicas(&self, groups: &BTreeMap<GroupId, GroupRecovery>) -> BTreeMap<GroupId, Replica> {
         let living = self.shard.groups();
         let replicas = living.filter_map(|group| {
@@ -176,7 +179,8 @@ impl Replay<'_> {
             let found = groups.get(&group).map(|found| &found.log);
             let last = found.map(|log| log.last);
             let term = found.map_or(Term(0), |log| log.hard_state.term.max(log.last.term));
-            // The core of a replica that had to stop has forgotten what it applied.
+            // Use the engine's applied index, because the core of a stopped replica has lost its
+            // own.
             let applied = EntryId {
                 index: self.engine.applied(group),
                 term: status

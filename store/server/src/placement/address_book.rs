@@ -1,8 +1,8 @@
 //! Addresses of the cluster's stores, kept in the data directory.
 //!
-//! When all stores restart while placement is away, this is how they find each other. It is a
-//! memory, not a truth: an address may have changed hands since, which the greeting between stores
-//! finds out, because it names cluster and store. A book that cannot be read is an empty one.
+//! Stores use it to find each other if they all restart while placement is unavailable. It is only
+//! a cache: an address may belong to another store by then, which the handshake between stores
+//! detects because it includes the cluster and store ids. An unreadable book is treated as empty.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,18 +18,19 @@ const BOOK: &str = "STORES";
 const BOOK_NEW: &str = "STORES.new";
 const FORMAT: u32 = 1;
 
-/// Far above what a book takes; of a longer file the rest is not read, and so it is damaged.
+/// Maximum size of the file. Real books are far smaller; a longer file is read only in part and so
+/// counts as damaged.
 const BOOK_BYTES_MAX: u64 = 4 << 20;
 
-/// Stores and where their peers are reached (`host:port`).
+/// The peer address (`host:port`) of each store.
 pub(super) type Addresses = BTreeMap<StoreId, String>;
 
-/// The book in a data directory.
+/// The address book file in a data directory.
 #[derive(Debug)]
 pub(super) struct AddressBook {
     env: Arc<dyn Env>,
     dir: PathBuf,
-    /// What stands in the file; held while it is written.
+    /// The file's current contents. The lock is held while the file is written.
     written: Mutex<Option<Addresses>>,
 }
 
@@ -49,7 +50,7 @@ impl AddressBook {
         }
     }
 
-    /// What an earlier start wrote.
+    /// Reads the addresses that an earlier start saved.
     pub(super) fn read(&self) -> Addresses {
         match self.try_read() {
             Ok(addresses) => {
@@ -85,7 +86,7 @@ impl AddressBook {
         Ok(stores.map(|(id, address)| (StoreId(id), address)).collect())
     }
 
-    /// Writes the addresses down if they are others than those in the file. Waits for the disk.
+    /// Saves the addresses if they differ from those in the file. Blocks on disk I/O.
     pub(super) fn write(&self, addresses: &Addresses) -> io::Result<()> {
         let mut written = self.written.lock();
         if written.as_ref() == Some(addresses) {

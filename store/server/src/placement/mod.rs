@@ -1,7 +1,7 @@
-//! The store's calls to the placement driver, over the link that all programs of TinyKV share
+//! The store's calls to the placement driver, over the link that all TinyKV programs share
 //! (`tinykv_client::placement`).
 //!
-//! Each call is one attempt. A call that must succeed is repeated by [`Placement::insist`].
+//! Each call is a single attempt. [`Placement::insist`] retries a call that must succeed.
 
 mod address_book;
 mod policy;
@@ -32,19 +32,20 @@ use crate::service::convert;
 pub use stores::Stores;
 pub use tinykv_client::placement::CallError;
 
-/// Time a call may take. A little more than placement's own election.
+/// Timeout for one call, slightly longer than a placement election.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The placement driver as one store sees it.
+/// A store's client for the placement driver.
 #[derive(Debug)]
 pub struct Placement {
     link: Link,
-    /// The starts that the data directory has seen.
+    /// The process starts recorded in the data directory.
     starts: Mutex<Starts>,
 }
 
 impl Placement {
-    /// A link to members at these addresses, from a store with this identity if it has one.
+    /// Creates a client for the members at `addresses`. `identity` is the store's identity, if it
+    /// has one yet.
     pub fn new(
         addresses: &[Address],
         identity: Option<Identity>,
@@ -60,7 +61,8 @@ impl Placement {
         placement
     }
 
-    /// From now on every call carries this identity, and this process's start, the last of `starts`.
+    /// Attaches this identity, and the current process start (the last of `starts`), to all further
+    /// calls.
     pub fn identify(&self, identity: Identity, starts: Starts) {
         self.link.set_sender(pdpb::RequestHeader {
             cluster_id: identity.cluster_id,
@@ -73,13 +75,13 @@ impl Placement {
         *self.starts.lock() = starts;
     }
 
-    /// The cluster placement drives.
+    /// Returns the id of the cluster that placement manages.
     pub async fn cluster_id(&self) -> Result<u64, CallError> {
         self.link.leader().await?;
         Ok(self.link.cluster_id())
     }
 
-    /// Ids that were never used before.
+    /// Allocates `count` unused ids.
     pub async fn allocate(&self, count: u32) -> Result<RangeInclusive<u64>, CallError> {
         let request = pdpb::AllocIdRequest {
             header: None,
@@ -96,7 +98,7 @@ impl Placement {
         }
     }
 
-    /// A timestamp that was never given out before.
+    /// Allocates a new timestamp.
     pub async fn timestamp(&self) -> Result<Timestamp, CallError> {
         let request = pdpb::TsoRequest {
             header: Some(self.link.header()),
@@ -117,7 +119,8 @@ impl Placement {
             })
     }
 
-    /// The answer to a call that is no plain one. After a failure the next call looks for the leader.
+    /// Awaits a streaming call with a timeout. After a failure, the next call rediscovers the
+    /// leader.
     async fn in_time<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -132,13 +135,13 @@ impl Placement {
         })
     }
 
-    /// Whether the cluster was founded.
+    /// Returns whether the cluster is bootstrapped.
     pub async fn is_bootstrapped(&self) -> Result<bool, CallError> {
         let request = pdpb::IsBootstrappedRequest::default();
         Ok(self.link.call(request).await?.bootstrapped)
     }
 
-    /// Founds the cluster with this store and these regions.
+    /// Bootstraps the cluster with this store and these regions.
     pub async fn bootstrap(
         &self,
         store: metapb::Store,
@@ -173,7 +176,7 @@ impl Placement {
         self.link.call(heartbeat).await
     }
 
-    /// Tells who waits for whose locks; returns the deadlocks.
+    /// Reports this store's lock waits and returns the detected deadlocks.
     pub async fn report_lock_waits(
         &self,
         report: placement::ReportLockWaitsRequest,
@@ -181,7 +184,7 @@ impl Placement {
         Ok(self.link.call(report).await?.deadlocks)
     }
 
-    /// A region as placement knows it; `None` if it knows none of this id.
+    /// Returns placement's view of a region, or `None` if the id is unknown.
     pub async fn region(&self, region_id: u64) -> Result<Option<metapb::Region>, CallError> {
         let request = pdpb::GetRegionByIdRequest {
             region_id,
@@ -190,7 +193,8 @@ impl Placement {
         found(self.link.call(request).await)
     }
 
-    /// The region that holds a routing key as placement knows it; `None` if it knows none.
+    /// Returns placement's view of the region that contains a routing key, or `None` if it knows
+    /// none.
     pub async fn region_at(&self, key: &[u8]) -> Result<Option<metapb::Region>, CallError> {
         let request = pdpb::GetRegionRequest {
             region_key: key.to_vec().into(),
@@ -199,7 +203,7 @@ impl Placement {
         found(self.link.call(request).await)
     }
 
-    /// All stores of the cluster that have not left it.
+    /// Returns all stores that have not been removed from the cluster.
     pub async fn stores(&self) -> Result<Vec<metapb::Store>, CallError> {
         let request = pdpb::GetAllStoresRequest {
             header: None,
@@ -208,8 +212,8 @@ impl Placement {
         Ok(self.link.call(request).await?.stores)
     }
 
-    /// Ids for the regions and peers that a split will make, and the keys at which placement wants it, both
-    /// in key order.
+    /// Allocates ids for the regions and peers of a split. Returns them with the split keys that
+    /// placement chose, both in key order.
     pub async fn ask_batch_split(
         &self,
         region: metapb::Region,
@@ -236,7 +240,7 @@ impl Placement {
         self.link.call(request).await.map(drop)
     }
 
-    /// Opens the stream of region heartbeats; orders come back on it.
+    /// Opens the stream of region heartbeats, on which placement also returns its orders.
     pub async fn region_heartbeats(
         &self,
         heartbeats: impl futures::Stream<Item = pdpb::RegionHeartbeatRequest> + Send + 'static,
@@ -246,17 +250,17 @@ impl Placement {
         Ok(opened.into_inner())
     }
 
-    /// The header of a request.
+    /// Returns the header for a request to placement.
     pub fn header(&self) -> pdpb::RequestHeader {
         self.link.header()
     }
 
-    /// Forgets who leads, so that the next call looks for it.
+    /// Forgets the placement leader, so that the next call rediscovers it.
     pub fn forget_leader(&self) {
         self.link.forget_leader();
     }
 
-    /// Makes a call again and again until placement answers it, as `platform::insist` does.
+    /// Retries a call until placement responds, like `platform::insist`.
     pub async fn insist<'a, T, F>(
         &self,
         stop: &Stop,
@@ -270,7 +274,7 @@ impl Placement {
     }
 }
 
-/// The end of a process that cannot go on without a call.
+/// Converts the error of an essential call into a fatal process failure.
 pub fn call_failure(error: CallError) -> Failure {
     match error.is_temporary() {
         true => Failure::other(error),
@@ -278,7 +282,7 @@ pub fn call_failure(error: CallError) -> Failure {
     }
 }
 
-/// The end of a store that placement does not let in with this data directory.
+/// Converts placement's rejection of this data directory into a fatal process failure.
 pub fn directory_failure(error: CallError, data_dir: &Path) -> Failure {
     let data_dir = data_dir.display();
     match error {

@@ -1,4 +1,5 @@
-//! Keeps a store's copy of the policy up to date. While placement is away, the last one stays in force.
+//! Keeps a store's copy of the access policy up to date. While placement is unavailable, the last
+//! policy stays in force.
 
 use std::sync::Arc;
 
@@ -11,13 +12,14 @@ use tinykv_tls::Credentials;
 use super::{CallError, Placement};
 
 impl Placement {
-    /// The certificates of this store.
+    /// Returns this store's certificates.
     pub fn credentials(&self) -> &Credentials {
         self.link.credentials()
     }
 
-    /// Gets the policy before the store serves. A store that has never had one waits for placement, because it
-    /// cannot know whom to refuse. False when the store is to stop before that.
+    /// Fetches the policy before the store starts serving. A store that has never had a policy
+    /// waits for placement, because it cannot authorize callers without one. Returns false if a
+    /// stop is requested first.
     pub(crate) async fn first_policy(
         &self,
         guard: &Arc<Guard>,
@@ -33,7 +35,7 @@ impl Placement {
         Ok(fetched.transpose()?.is_some())
     }
 
-    /// Follows the policy until the store stops.
+    /// Polls for policy changes until the store stops.
     pub(crate) async fn follow_policy(self: Arc<Placement>, guard: Arc<Guard>, stop: Stop) {
         let follow = async {
             while guard.has_tls() {

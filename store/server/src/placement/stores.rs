@@ -1,4 +1,4 @@
-//! Where the other stores are.
+//! Resolves the addresses of other stores.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use tinykv_tls::Credentials;
 use super::Placement;
 use super::address_book::{AddressBook, Addresses};
 
-/// Time placement has to answer before what is known already must do.
+/// Timeout for an address lookup at placement, after which the cached address is used.
 const ASK_TIME_MAX: Duration = Duration::from_millis(900);
 
-/// Addresses of the cluster's stores, asked for at each connection and remembered, over restarts
-/// too, for the times when placement does not answer.
+/// The addresses of the cluster's stores. They are looked up for each connection and cached, also
+/// across restarts, for when placement does not respond.
 #[derive(Debug)]
 pub struct Stores {
     placement: Arc<Placement>,
@@ -30,7 +30,7 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// What is known is what an earlier start wrote into the data directory.
+    /// Creates a resolver with the addresses that an earlier start saved in the data directory.
     pub fn new(placement: Arc<Placement>, env: Arc<dyn Env>, data_dir: &Path) -> Stores {
         let book = AddressBook::new(env, data_dir);
         Stores {
@@ -63,7 +63,7 @@ impl Stores {
         })
     }
 
-    /// Where a store was when placement was asked last.
+    /// Returns a store's cached address from the last lookup.
     pub fn remembered(&self, store: StoreId) -> Option<String> {
         self.known.load().get(&store).cloned()
     }
@@ -78,7 +78,7 @@ impl Stores {
         let written = tokio::task::spawn_blocking(move || book.write(&addresses));
         match written.await {
             Ok(Ok(())) => {}
-            // What was written before will do, or placement will.
+            // Not fatal: the previously saved addresses, or placement, can be used instead.
             Ok(Err(error)) => tracing::warn!("cannot save the addresses of stores: {error}"),
             Err(error) => tracing::warn!("cannot save the addresses of stores: {error}"),
         }
@@ -95,7 +95,7 @@ impl Resolver for Stores {
     }
 }
 
-/// Where peers of each store are reached.
+/// Returns the peer address of each store.
 fn addresses(stores: &[metapb::Store]) -> Addresses {
     let stores = stores.iter().filter(|store| !store.address.is_empty());
     let stores = stores.map(|store| {
@@ -117,7 +117,7 @@ mod tests {
     #[tokio::test]
     async fn stores_are_found_again_while_placement_is_away() {
         let temp = tempfile::tempdir().expect("temp dir");
-        // A port of which nobody listens.
+        // A port on which nothing listens.
         let address = || "127.0.0.1:1".parse().expect("an address");
         let away = || Arc::new(Placement::new(&[address()], None, Credentials::default()));
         let stores = || Stores::new(away(), OsEnv::shared(), temp.path());

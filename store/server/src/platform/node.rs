@@ -30,12 +30,12 @@ use crate::command::Reply;
 use crate::machine::RawMachine;
 use crate::placement::Placement;
 
-/// What a store's process runs on.
+/// The platform implementation of a real store process.
 pub(crate) struct NodePlatform {
     pub(crate) node: NodeHandle<RawMachine>,
     pub(crate) env: Arc<dyn Env>,
     pub(crate) placement: Arc<Placement>,
-    /// Other regions, wherever they are led.
+    /// Sends requests to region leaders on any store.
     pub(crate) leaders: Arc<LeaderCalls>,
     /// Runs the tasks of the store.
     pub(crate) tasks: Tasks,

@@ -24,7 +24,7 @@ const fn table() -> [u64; 256] {
     table
 }
 
-/// The checksum of the parts, one behind the other.
+/// Returns the checksum of the concatenated parts.
 pub(super) fn crc64(parts: [&[u8]; 2]) -> u64 {
     let step = |crc: u64, byte: &u8| TABLE[usize::from(crc as u8 ^ byte)] ^ (crc >> 8);
     !parts.into_iter().flatten().fold(!0, step)

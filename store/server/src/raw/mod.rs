@@ -1,4 +1,5 @@
-//! Raw calls without the wire: what a request becomes as a command, and how a snapshot answers it.
+//! Raw calls, independent of the wire format: turns write requests into commands and serves reads
+//! from snapshots.
 
 mod crc64;
 

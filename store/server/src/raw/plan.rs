@@ -1,5 +1,5 @@
-//! From the parts of a request to the operation of a command. Everything a request alone can get
-//! wrong is refused here.
+//! Builds a command's operation from the fields of a request. All validation that depends only on
+//! the request happens here.
 
 use bytes::Bytes;
 
@@ -9,23 +9,23 @@ use crate::limits::{self, Refused};
 use crate::space::Space;
 use crate::value::{PlacementTime, StoredValue};
 
-/// One value to be stored, as the asker sends it.
+/// A value to store, as sent by the client.
 #[derive(Clone, Copy, Debug)]
 pub struct Pair<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The value.
     pub value: &'a [u8],
-    /// Life in milliseconds; 0: for ever.
+    /// Time to live in milliseconds, or 0 for no expiry.
     pub ttl_ms: u64,
 }
 
-/// Stores one value.
+/// Builds an operation that stores one value.
 pub fn put(space: Space, pair: Pair<'_>) -> Result<Operation, Refused> {
     write(space, pair).map(Operation::Put)
 }
 
-/// Removes one key.
+/// Builds an operation that removes one key.
 pub fn delete(space: Space, key: &[u8]) -> Result<Operation, Refused> {
     space.check_key(key)?;
     Ok(Operation::Delete {
@@ -33,7 +33,7 @@ pub fn delete(space: Space, key: &[u8]) -> Result<Operation, Refused> {
     })
 }
 
-/// Stores several values.
+/// Builds an operation that stores several values.
 pub fn batch_put<'a>(
     space: Space,
     pairs: impl Iterator<Item = Pair<'a>>,
@@ -50,7 +50,7 @@ pub fn batch_put<'a>(
     within_limit(Operation::BatchPut(writes))
 }
 
-/// Removes several keys.
+/// Builds an operation that removes several keys.
 pub fn batch_delete<'a>(
     space: Space,
     keys: impl Iterator<Item = &'a [u8]>,
@@ -63,8 +63,8 @@ pub fn batch_delete<'a>(
     within_limit(Operation::BatchDelete { keys: engine_keys })
 }
 
-/// Removes a range of keys, `start` included, `end` not. One that ends where it starts holds none, and
-/// nothing is to be done.
+/// Builds an operation that removes the keys from `start` (inclusive) to `end` (exclusive). Equal
+/// bounds yield a no-op.
 pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation, Refused> {
     space.check_bound(start)?;
     space.check_bound(end)?;
@@ -75,7 +75,8 @@ pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation,
     }
 }
 
-/// Replaces a value if it is the expected one; `new` without a value removes the key.
+/// Builds an operation that replaces a value if it equals `expected`. If `new` is `None`, the key
+/// is removed.
 pub fn compare_and_swap(
     space: Space,
     key: &[u8],
@@ -94,7 +95,7 @@ pub fn compare_and_swap(
             }
         }
     };
-    // Two largest values would make the command twice as long as any other may be.
+    // Check the size, because two values of maximum size would be nearly twice the command limit.
     within_limit(Operation::CompareAndSwap {
         key: space.engine_key(key),
         expected: expected.map(Bytes::copy_from_slice),
@@ -102,7 +103,7 @@ pub fn compare_and_swap(
     })
 }
 
-/// Adds to a number.
+/// Builds an operation that adds `delta` to a stored integer.
 pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refused> {
     space.check_key(key)?;
     Ok(Operation::Increment {
@@ -111,7 +112,7 @@ pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refu
     })
 }
 
-/// Adds bytes to a value.
+/// Builds an operation that appends bytes to a value.
 pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, Refused> {
     space.check_key(key)?;
     limits::check_value(suffix)?;
@@ -121,7 +122,7 @@ pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, Refu
     })
 }
 
-/// Stores one value if the condition holds.
+/// Builds an operation that stores one value if the condition holds.
 pub fn put_if(
     space: Space,
     key: &[u8],
@@ -142,7 +143,7 @@ pub fn put_if(
     })
 }
 
-/// Removes several keys and counts those that existed.
+/// Builds an operation that removes several keys and counts those that existed.
 pub fn remove<'a>(
     space: Space,
     keys: impl ExactSizeIterator<Item = &'a [u8]>,
@@ -158,7 +159,7 @@ pub fn remove<'a>(
     within_limit(Operation::Remove { keys: engine_keys })
 }
 
-/// Sets the expiry of a key, or takes it away.
+/// Builds an operation that sets or removes a key's expiry.
 pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refused> {
     space.check_key(key)?;
     Ok(Operation::Expire {
@@ -167,7 +168,7 @@ pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refuse
     })
 }
 
-/// Several steps as one; keys are the user's.
+/// Builds an operation from a transaction on user keys.
 pub fn transaction(space: Space, transaction: Transaction) -> Result<Operation, Refused> {
     if transaction.steps.len() + transaction.expected.len() > limits::TRANSACTION_STEPS_MAX {
         return Err(Refused::TooManySteps(transaction.steps.len()));
@@ -192,8 +193,9 @@ pub fn transaction(space: Space, transaction: Transaction) -> Result<Operation, 
     within_limit(Operation::Transaction(transaction))
 }
 
-/// The same for stores that know no transactions, where one of their operations does the same:
-/// removing a value or giving it another expiry if it is the expected one.
+/// Converts a transaction into an equivalent compare-and-swap, for stores that do not support
+/// transactions. This works only for a single step that removes a value, or changes its expiry, if
+/// it has the expected payload.
 pub fn swap_of(operation: &Operation) -> Option<Operation> {
     let Operation::Transaction(Transaction { expected, steps }) = operation else {
         return None;
@@ -315,7 +317,8 @@ mod tests {
         assert!(range(b"a", b"b").is_ok());
         assert!(range(b"b", b"b").is_ok_and(|nothing| nothing.is_nothing()));
         assert_eq!(range(b"c", b"b"), Err(Refused::RangeEmpty));
-        // No bound is the end of the space; whether the region reaches so far is checked later.
+        // An empty bound is the end of the key space. Whether the region extends that far is
+        // checked later.
         let all = Operation::DeleteRange {
             start: Bytes::from_static(b"r"),
             end: Bytes::from_static(b"s"),

@@ -1,4 +1,4 @@
-//! Answers of a snapshot over several ranges: batch scans and checksums.
+//! Reads over several ranges of a snapshot: batch scans and checksums.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::crc64::crc64;
 use super::read::{Order, Scan, Scanned, Step, Unanswered, Values, View};
 use crate::space::Space;
 
-/// A range of keys as the user knows them; an empty upper bound is none.
+/// A range of user keys. An empty upper bound means unbounded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     /// Lowest key, inclusive.
@@ -15,31 +15,31 @@ pub struct Range {
     pub upper: Bytes,
 }
 
-/// What a batch scan is to do with each range.
+/// The options that a batch scan applies to each range.
 #[derive(Clone, Copy, Debug)]
 pub struct Each {
-    /// From the highest key down.
+    /// The direction of the scan.
     pub order: Order,
-    /// Most pairs of each range.
+    /// Maximum number of pairs per range.
     pub keys_max: usize,
-    /// Leave out the values.
+    /// Whether to include values.
     pub values: Values,
 }
 
 /// The checksum of all pairs of some ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checksum {
-    /// CRC-64 of each key followed by its value, combined by exclusive or: the order of the pairs
-    /// does not matter, so checksums of regions can be combined.
+    /// The XOR of the CRC-64 of each key followed by its value. It is independent of the order of
+    /// the pairs, so the checksums of regions can be combined.
     pub checksum: u64,
-    /// Pairs.
+    /// Number of pairs.
     pub pairs: u64,
-    /// Bytes of their keys and values.
+    /// Total size of the keys and values, in bytes.
     pub bytes: u64,
 }
 
 impl View<'_> {
-    /// The live keys of several ranges, range by range, each clamped to the region.
+    /// Scans the live keys of each range in turn, clamping each range to the region.
     pub fn batch_scan(
         &self,
         space: Space,
@@ -62,7 +62,7 @@ impl View<'_> {
         Ok(scanned.pairs)
     }
 
-    /// The checksum of the live keys of several ranges, each clamped to the region.
+    /// Returns the checksum of the live pairs in several ranges, each clamped to the region.
     pub fn checksum(&self, space: Space, ranges: &[Range]) -> Result<Checksum, Unanswered> {
         let mut sum = Checksum::default();
         for range in ranges {

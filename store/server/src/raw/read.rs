@@ -1,13 +1,13 @@
-//! Answers of a snapshot to raw reads.
+//! Serves raw reads from a snapshot.
 //!
-//! Everything here works on one snapshot of one region. Whoever calls has made sure that the
-//! snapshot may be read (lease or ReadIndex) and knows the region it was checked against; the
-//! range is clamped to that region here.
+//! Everything here works on one snapshot of one region. The caller has confirmed that the snapshot
+//! may be read (by lease or ReadIndex), and passes the region it was checked against. Ranges are
+//! clamped to that region here.
 //!
-//! Expiry. A value is gone once the *region's* time, read from the same snapshot, has reached its
-//! expiry. A value that has expired by the store's own knowledge of placement's time but not yet
-//! by the region's is [`Unanswered::TimeBehind`]: the region's time is moved by a command first,
-//! so that no later reader elsewhere, with a slower clock, sees the value again.
+//! A value has expired once the *region's* time, read from the same snapshot, has reached its
+//! expiry. A value that has expired by the store's estimate of placement time, but not yet by the
+//! region's time, yields [`Unanswered::TimeBehind`]. A command must then advance the region's time
+//! first, so that no later reader on a store with a slower clock sees the value again.
 
 use bytes::Bytes;
 use tinykv_keys::engine;
@@ -20,82 +20,83 @@ use crate::machine::MachineState;
 use crate::space::{self, Space};
 use crate::value::{PlacementTime, StoredValue, ValueError};
 
-/// Bytes one pair of an answer takes beside its key and value, about.
+/// Approximate size of one pair in a response, excluding its key and value, in bytes.
 const PAIR_OVERHEAD: usize = 16;
 
-/// Keys a count looks at before it answers and lets the asker continue.
+/// Maximum number of keys counted in one response. The client resumes from there.
 const COUNT_KEYS_MAX: u64 = 1_000_000;
 
-/// Why a snapshot gives no answer.
+/// The reason a read cannot be served from a snapshot.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Unanswered {
-    /// A value has expired by what this store knows, not yet by the region's time.
+    /// A value has expired by this store's time, but not yet by the region's time.
     #[error("the region's time is behind {0}")]
     TimeBehind(PlacementTime),
-    /// A transaction over several regions has locked a key.
+    /// A cross-region transaction has locked a key.
     #[error("a key is locked")]
     Blocked(Blocker),
-    /// A block has to be read from disk; ask again where that is allowed.
+    /// A block must be read from disk. Retry on a thread that may block.
     #[error("not in memory")]
     NotCached,
-    /// The process goes down.
+    /// The process is shutting down.
     #[error("the store is being shut down")]
     GoingDown,
-    /// The answer would exceed [`ANSWER_BYTES_MAX`].
+    /// The response would exceed [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     TooLong,
-    /// What was read as of this version may be gone by now.
+    /// The data at this version may have been garbage collected.
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,
-    /// A stored value makes no sense.
+    /// A stored value cannot be decoded.
     #[error("a stored value is damaged: {0}")]
     Value(#[from] ValueError),
-    /// The region's own record makes no sense.
+    /// The region's state record cannot be decoded.
     #[error("{0}")]
     State(#[from] ReadError),
-    /// The engine could not read.
+    /// The engine failed to read.
     #[error("{0}")]
     Engine(#[from] LsmError),
 }
 
-/// Whether disk may be read.
+/// Whether a read may access the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Memory only; [`Unanswered::NotCached`] where that is not enough.
+    /// Read only from memory, and fail with [`Unanswered::NotCached`] if the data is not there.
     Memory,
-    /// As far as needed.
+    /// Read from disk if necessary.
     Disk,
 }
 
-/// A snapshot of a region, to be read.
+/// A readable snapshot of a region.
 #[derive(Debug)]
 pub struct View<'a> {
-    /// The engine at one moment.
+    /// The engine snapshot.
     pub snapshot: &'a Snapshot,
-    /// The region it may be read for.
+    /// The region for which the snapshot may be read.
     pub region: &'a Region,
-    /// Placement's time as this store knows it.
+    /// This store's estimate of the placement time.
     pub now: PlacementTime,
-    /// Whether disk may be read.
+    /// Whether the read may access the disk.
     pub depth: Depth,
     /// Whether raw keys of the region may be locked in the snapshot.
     pub may_have_locks: bool,
 }
 
-/// What a scan is to do.
+/// The parameters of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Scan<'a> {
-    /// Lowest key, inclusive; empty: from the region's first.
+    /// Lower bound, inclusive. Empty means the start of the region.
     pub lower: &'a [u8],
-    /// Highest key, exclusive; empty: to the region's last.
+    /// Upper bound, exclusive. Empty means the end of the region.
     pub upper: &'a [u8],
-    /// From the highest key down.
+    /// The direction of the scan.
     pub order: Order,
-    /// Most pairs in the answer.
+    /// Maximum number of pairs in the response.
     pub keys_max: usize,
-    /// Leave out the values.
+    /// Whether to include values.
     pub values: Values,
-    /// Cut the answer after about so many bytes; `None`: the asker cannot continue, so never cut.
+    /// Approximate size in bytes at which to truncate the response. `None` never truncates, for
+    /// clients that cannot resume.
     pub bytes_max: Option<usize>,
 }
 
@@ -108,38 +109,38 @@ pub enum Order {
     Reverse,
 }
 
-/// Whether a scan answers values.
+/// Whether a scan returns values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
     /// Keys and values.
     Included,
-    /// Keys alone; the values are empty.
+    /// Keys only; the values are empty.
     LeftOut,
 }
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
-    /// Keys as the user knows them, with their values, in the order of the scan.
+    /// The user keys and their values, in scan order.
     pub pairs: Vec<(Bytes, Bytes)>,
-    /// If the answer was cut by bytes: where to go on. Forward the next key to be read, in
-    /// reverse the new exclusive upper bound.
+    /// The key to resume from, if the response was truncated by size: the next key of a forward
+    /// scan, or the new exclusive upper bound of a reverse scan.
     pub resume: Option<Bytes>,
-    /// Milliseconds that each key has left, at least 1; 0: it lives for ever.
+    /// Each key's remaining time to live in milliseconds (at least 1), or 0 if it never expires.
     pub ttls_ms: Vec<u64>,
 }
 
-/// What a count found.
+/// The result of a count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Live keys seen.
+    /// Number of live keys counted.
     pub count: u64,
-    /// The first key not looked at, if there were too many for one answer.
+    /// The first key not counted, if there were too many for one response.
     pub resume: Option<Bytes>,
 }
 
 impl View<'_> {
-    /// The value of one key, with its expiry.
+    /// Returns a key's value and expiry.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
         match self.stored(space, key)? {
             None => Ok(None),
@@ -147,7 +148,7 @@ impl View<'_> {
         }
     }
 
-    /// The values of those keys that have one, in the order asked.
+    /// Returns the keys that exist, with their values, in request order.
     pub fn batch_get(
         &self,
         space: Space,
@@ -171,14 +172,14 @@ impl View<'_> {
         Ok(found)
     }
 
-    /// The live keys of a range, clamped to the region.
+    /// Scans the live keys of a range, clamped to the region.
     pub fn scan(&self, space: Space, scan: &Scan<'_>) -> Result<Scanned, Unanswered> {
         let mut scanned = Scanned::default();
         self.scan_into(space, scan, &mut scanned, &mut 0)?;
         Ok(scanned)
     }
 
-    /// Adds the live keys of a range to what was found already, in `bytes` bytes.
+    /// Appends the live pairs of a range to `scanned`, and adds their size to `bytes`.
     pub(super) fn scan_into(
         &self,
         space: Space,
@@ -215,7 +216,7 @@ impl View<'_> {
         })
     }
 
-    /// The number of live keys of a range, clamped to the region.
+    /// Counts the live keys of a range, clamped to the region.
     pub fn count(&self, space: Space, lower: &[u8], upper: &[u8]) -> Result<Counted, Unanswered> {
         let mut counted = Counted::default();
         self.visit(space, lower, upper, Order::Forward, |key, _| {
@@ -229,7 +230,7 @@ impl View<'_> {
         Ok(counted)
     }
 
-    /// Calls `see` with each live key (as the user knows it) of a range until it has enough.
+    /// Calls `see` with each live user key of a range and its value, until `see` stops the scan.
     pub(super) fn visit(
         &self,
         space: Space,
@@ -290,7 +291,7 @@ impl View<'_> {
         Ok(())
     }
 
-    /// The stored form of a key that is not locked.
+    /// Returns the stored form of a key's value. Fails if the key is locked.
     fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
         if self.may_have_locks && space == Space::Plain {
             let at = engine::raw_lock(key);
@@ -312,7 +313,8 @@ impl View<'_> {
         }
     }
 
-    /// A stored value, unless it is gone. `region_time` keeps the region's time once it was read.
+    /// Decodes a stored value, returning `None` if it has expired. `region_time` caches the
+    /// region's time once it is read.
     fn live(
         &self,
         stored: &Bytes,
@@ -335,12 +337,12 @@ impl View<'_> {
         }
     }
 
-    /// The region's time in the snapshot.
+    /// Returns the region's time in the snapshot.
     pub fn region_time(&self) -> Result<PlacementTime, Unanswered> {
         Ok(self.machine_state()?.time)
     }
 
-    /// What the region keeps beside its data.
+    /// Returns the region's machine state in the snapshot.
     pub(crate) fn machine_state(&self) -> Result<MachineState, Unanswered> {
         let Some(state) = self.lookup(&space::region_state_key(self.region.id))? else {
             return Ok(MachineState::default());
@@ -350,13 +352,13 @@ impl View<'_> {
     }
 }
 
-/// What to do after a key was seen.
+/// The action to take after visiting a key.
 pub(super) enum Step {
-    /// Go on.
+    /// Continue with the next key.
     Continue,
-    /// That was enough.
+    /// Stop the scan.
     Stop,
-    /// The answer would be too long.
+    /// Fail, because the response would be too large.
     TooLong,
 }
 

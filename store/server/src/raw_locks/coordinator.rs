@@ -1,4 +1,4 @@
-//! One transaction from its first lock to its last.
+//! Coordinates one transaction, from acquiring its first lock to releasing its last.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::limits::ANSWER_BYTES_MAX;
 use crate::machine::take_steps;
 use crate::value::PlacementTime;
 
-/// Bytes of keys and intents in one command, unless one intent is longer.
+/// Maximum bytes of keys and intents in one prepare command, unless a single intent is larger.
 const PREPARE_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
@@ -24,17 +24,17 @@ pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
 
 struct Coordinator {
     participants: Participants,
-    /// Known once the record is written.
+    /// The transaction's identity, known once its record is written.
     owner: Option<Owner>,
-    /// What is known of the record.
+    /// The last known status of the record.
     status: Status,
-    /// The locks, by the regions that gave them.
+    /// The acquired locks, grouped by the region that granted them.
     locks: Vec<Vec<Preparation>>,
     /// The keys that are not known to be locked.
     claims: Vec<Claim>,
 }
 
-/// Carries a transaction out, tells its outcome as soon as that is decided, and releases the locks.
+/// Executes a transaction, sends its outcome as soon as it is decided, and then releases the locks.
 pub(crate) async fn run(
     participants: Participants,
     transaction: Transaction,
@@ -101,7 +101,8 @@ impl Coordinator {
         Ok(transacted)
     }
 
-    /// A transaction that only reads is prepared, too: that shows that it had all its locks at one moment.
+    /// Prepares the locks and commits the record. A read-only transaction is prepared too, which
+    /// proves that it held all its locks at the same time.
     async fn commit(&mut self, writes: &BTreeMap<Bytes, Option<Bytes>>) -> Result<(), RegionError> {
         for lock in self.locks.iter_mut().flatten() {
             if let Some(stored) = writes.get(&lock.key) {
@@ -110,8 +111,8 @@ impl Coordinator {
         }
         self.participants.serve(&self.locks, prepare).await?;
         if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
-            // Without a record it is in doubt as well: an earlier attempt may have committed it, and the sweeper
-            // finished it.
+            // A missing record also leaves the outcome unknown: an earlier attempt may have
+            // committed the transaction, and the sweeper may have finished it.
             match self.participants.decide(owner, Decision::Commit).await {
                 Ok(Status::Committed) => self.status = Status::Committed,
                 _ => return Err(IN_DOUBT),
@@ -130,7 +131,7 @@ impl Coordinator {
     }
 }
 
-/// The command for as many of the first locks as fit.
+/// Builds a prepare command for as many of the leading locks as fit.
 fn prepare(locks: &[Preparation]) -> Locking {
     let mut bytes = 0;
     let fitting = locks.iter().take_while(|lock| {

@@ -1,7 +1,8 @@
-//! Transactions on raw keys of several regions; [`crate::command::locking`] has the protocol.
+//! Cross-region transactions on raw keys. [`crate::command::locking`] describes the protocol.
 //!
-//! The store that a client asks is the [`coordinator`]. If it dies, the [`sweeper`] of the store that leads the
-//! primary key ends the transaction. Both reach the regions through [`Participants`].
+//! The store that receives the client's request is the [`coordinator`]. If it crashes, the
+//! [`sweeper`] on the store that leads the primary key's region ends the transaction. Both reach
+//! the regions through [`Participants`].
 
 pub(crate) mod coordinator;
 pub(crate) mod sweeper;
@@ -22,10 +23,10 @@ use crate::machine::MachineState;
 use crate::platform::Platform;
 use crate::service::{Calls, Failed};
 
-/// Regions that one transaction asks at the same time.
+/// Maximum number of regions that one transaction contacts concurrently.
 const REGIONS_AT_ONCE: usize = 16;
 
-/// How long the locks of a decided transaction may take to go; the sweeper tries again after that.
+/// Timeout for releasing the locks of a decided transaction. After that, the sweeper retries.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(10);
 
 const UNANSWERED: RegionError = RegionError::Busy {
@@ -38,24 +39,26 @@ const LOCK_LOST: RegionError = RegionError::Busy {
     wait: Duration::ZERO,
 };
 
-/// The state of a region's machine as its shard has published it: after the data, before any reply.
+/// Returns a region's machine state as published by its shard, which publishes it after writing the
+/// data and before sending any reply.
 pub(crate) fn published(entry: &RegionEntry) -> MachineState {
     entry
         .machine(MachineState::decode)
         .expect("a replica with a malformed state is not published")
 }
 
-/// The leaders of a transaction's keys.
+/// Sends commands to the leaders of a transaction's keys.
 pub(crate) struct Participants {
     pub(crate) platform: Arc<dyn Platform>,
-    /// Serves the regions that this store leads without a message.
+    /// Serves the regions that this store leads, without a network call.
     pub(crate) own: Option<Calls>,
-    /// When calls are given up.
+    /// The deadline for all calls.
     pub(crate) deadline: Duration,
 }
 
 impl Participants {
-    /// The answer of the region that has the first key. After an error the command may have been applied.
+    /// Sends a command to the region that contains its first key. After an error, the command may
+    /// still have been applied.
     async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
         if let Some(own) = &self.own {
             match Box::pin(own.locking_here(&command, self.deadline)).await {
@@ -77,7 +80,8 @@ impl Participants {
         Answer::decode(&answer).map_err(|_| UNANSWERED)
     }
 
-    /// Has all items of all groups served. A group lay in one region once; if that was split, it takes more calls.
+    /// Sends commands until every item of every group is processed. Each group was originally
+    /// within one region, and needs more calls if that region has been split.
     async fn serve<T: Sync>(
         &self,
         groups: &[Vec<T>],
@@ -113,7 +117,8 @@ impl Participants {
         }
     }
 
-    /// Makes some locks follow the status of their transaction.
+    /// Commits or rolls back locks according to their transaction's status. Does nothing if the
+    /// transaction is still open.
     async fn finish(
         &self,
         owner: &Owner,
@@ -131,7 +136,8 @@ impl Participants {
         }
     }
 
-    /// Removes all that a transaction has left; `groups` are all its keys. One that is open is rolled back.
+    /// Removes a transaction's locks and record, rolling it back first if it is open. `groups` must
+    /// hold all its keys.
     async fn end(
         &self,
         owner: &Owner,

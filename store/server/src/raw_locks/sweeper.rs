@@ -1,7 +1,8 @@
-//! Ends the transactions whose coordinators have died, and notes when a region has no locks any more.
+//! Ends transactions whose coordinators have crashed, and records when a region has no locks left.
 //!
-//! The age of a lock counts from when this store first saw it as leader, so no clocks are compared. Ending a living
-//! transaction too early only makes it fail.
+//! A lock's age is measured from when this store first saw it as leader, so clocks of different
+//! stores are never compared. Ending a live transaction too early is safe; it only makes the
+//! transaction fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,28 +23,28 @@ use crate::platform::Platform;
 use crate::reporting::Reporting;
 use crate::space;
 
-/// Sweeps in the life of a lock.
+/// Number of sweeps per lock lifetime.
 const SWEEPS_PER_LIFE: u32 = 4;
 
-/// A transaction lives so much longer for each key, which may lie in a region of its own.
+/// Additional lifetime of a transaction per key, since each key may be in a different region.
 const LIFE_PER_KEY: Duration = Duration::from_millis(5);
 
-/// Records, and locks, of a region that one sweep looks at.
+/// Maximum number of records, and of locks, that one sweep examines per region.
 const FOUND_MAX: usize = 16 << 10;
 
-/// Transactions that are being ended at the same time.
+/// Maximum number of transactions being ended concurrently.
 const ENDING_MAX: usize = 256;
 
-/// What a transaction has in the regions that this store leads.
+/// A transaction's record and locks in the regions that this store leads.
 #[derive(Default)]
 struct Remains {
-    /// All its keys, if the record is here.
+    /// All keys of the transaction, if its record is here.
     all_keys: Vec<Bytes>,
-    /// Its locked keys, by region.
+    /// The locked keys, grouped by region.
     locked: Vec<Vec<Bytes>>,
 }
 
-/// Sweeps until it is told to stop.
+/// Sweeps periodically until the store stops.
 pub(crate) async fn run(reporting: Reporting) {
     let (platform, life) = (&reporting.platform, reporting.intervals.raw_lock_life);
     let mut first_seen = BTreeMap::<Owner, Duration>::new();
@@ -72,11 +73,12 @@ pub(crate) async fn run(reporting: Reporting) {
     }
 }
 
-/// Looks through the regions that are led here and may have locks.
+/// Collects the records and locks in all regions that this store leads and that may have locks.
 async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
     let mut all = BTreeMap::<Owner, Remains>::new();
     for entry in platform.directory().all() {
-        // The epoch before the serial, and both before the snapshot: the command holds for what was seen.
+        // Read the epoch, then the serial, then take the snapshot, so that a `Clear` command is
+        // valid for the data that was scanned.
         let (view, machine) = (entry.view(), published(&entry));
         let Some(state) = view
             .state
@@ -88,7 +90,7 @@ async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
         let Some(found) = look(platform, &state.region, find).await else {
             continue;
         };
-        // A peer that lost its data meanwhile has left the directory before.
+        // A peer that lost its data during the scan was removed from the directory first.
         let current = platform.directory().group(entry.group());
         if found.is_empty() && current.is_some_and(|current| Arc::ptr_eq(&current, &entry)) {
             clear(platform, state.region.clone(), machine.locked);
@@ -141,7 +143,8 @@ fn clear(platform: &Arc<dyn Platform>, region: Region, upto: Serial) {
     platform.spawn("clear", Box::pin(clear));
 }
 
-/// Only the store that has the record ends a transaction; others make their locks follow it.
+/// Ends a transaction if this store has its record. Otherwise finishes the local locks according to
+/// the record's status.
 async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Owner {
     let participants = Participants {
         deadline: platform.now() + FINISH_TIME_MAX,
@@ -154,7 +157,8 @@ async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Own
     } = remains;
     let _tried_again_by_the_next_sweep = match all_keys.is_empty() {
         false => {
-            // The keys here do not wait for a region before them that is down.
+            // The local keys form separate groups, so they do not wait for an earlier region that
+            // is down.
             locked.push(all_keys);
             participants.end(&owner, Status::Open, &locked).await
         }

@@ -1,4 +1,4 @@
-//! Which regions have something new to report.
+//! Tracks the regions that have changes to report.
 
 use std::collections::BTreeSet;
 
@@ -10,34 +10,34 @@ use tokio::sync::Notify;
 
 use crate::watchers::Watchers;
 
-/// Collects what shards tell, one note per region however often it changes.
+/// Collects change notifications from the shards, keeping one per region however often it changes.
 #[derive(Debug, Default)]
 pub struct ChangedRegions {
     changed: Mutex<BTreeSet<GroupId>>,
     damaged: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
-    /// They hear of writes through the same hooks.
+    /// The watchers, which receive writes through the same hooks.
     pub(crate) watchers: Watchers,
 }
 
 impl ChangedRegions {
-    /// Notes a region.
+    /// Marks a region as changed.
     pub fn note(&self, group: GroupId) {
         self.changed.lock().insert(group);
         self.wake.notify_one();
     }
 
-    /// Takes all notes.
+    /// Returns the changed regions and clears the set.
     pub fn take(&self) -> BTreeSet<GroupId> {
         std::mem::take(&mut *self.changed.lock())
     }
 
-    /// Resolves once there may be a note.
+    /// Resolves once a region may have changed.
     pub async fn arrived(&self) {
         self.wake.notified().await;
     }
 
-    /// Regions whose peer here is damaged.
+    /// Returns the regions whose local peer is damaged.
     pub fn damaged(&self) -> Vec<u64> {
         self.damaged.lock().iter().map(|group| group.0).collect()
     }

@@ -1,14 +1,14 @@
-//! What is read and written here, as it is told: per region and of the whole store.
+//! Read and write traffic for heartbeats, per region and for the whole store.
 //!
-//! Regions count by themselves ([`tinykv_node::traffic`]). Once a second somebody looks at all of
-//! them ([`Flows::look`]): what was added since is summed for the store, and regions are found that
-//! have become busy enough that placement should hear of it sooner than of a region at rest. A
-//! region without requests costs one comparison in a look, wakes nobody and is reported no sooner.
+//! Each region counts its own traffic ([`tinykv_node::traffic`]). Once a second, [`Flows::look`]
+//! polls all regions, adds their new traffic to the store's total, and finds those that have become
+//! busy enough to be reported sooner than idle ones. A region without requests costs one comparison
+//! per poll, causes no wakeup and is not reported early.
 //!
-//! A heartbeat tells the difference since the one before ([`Telling`]), with the interval it was
-//! counted over. Intervals are told in whole seconds, so a heartbeat that follows the one before
-//! within a second says nothing about flow, and the next one says all of it. The first heartbeat of
-//! a leader says nothing either: it did not look before.
+//! A heartbeat reports the traffic since the previous one ([`Telling`]), with the interval that it
+//! covers. Intervals are reported in whole seconds, so a heartbeat within a second of the previous
+//! one omits the traffic, and the next one includes it. A leader's first heartbeat also omits it,
+//! because there is no baseline yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,28 +20,28 @@ use tinykv_node::traffic::Flow;
 use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 
-/// The shortest interval that is told.
+/// The shortest interval that is reported.
 const TOLD_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// From so many bytes or requests a second on a region is busy.
+/// A region is busy if it reaches this many bytes or requests per second.
 const BUSY_BYTES_PER_S: u64 = 64 << 10;
 const BUSY_REQUESTS_PER_S: u64 = 50;
 
-/// What was added to something over some time.
+/// The traffic during an interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
-    /// What was added.
+    /// The traffic counted.
     pub flow: Flow,
-    /// For how long it was counted.
+    /// The length of the interval.
     pub time: Duration,
 }
 
 impl Interval {
-    /// Requests a second.
+    /// Returns the requests per second.
     pub fn requests_per_s(&self) -> u64 {
         per_s(self.flow.requests, self.time)
     }
 
-    /// Bytes in and out a second.
+    /// Returns the bytes read and written per second.
     pub fn bytes_per_s(&self) -> u64 {
         per_s(self.flow.bytes(), self.time)
     }
@@ -50,7 +50,7 @@ impl Interval {
         self.bytes_per_s() >= BUSY_BYTES_PER_S || self.requests_per_s() >= BUSY_REQUESTS_PER_S
     }
 
-    /// As heartbeats tell it; `wall` is the wall clock at its end.
+    /// Converts the interval for a heartbeat. `wall` is the wall-clock time at its end.
     pub fn to_proto(&self, wall: Duration) -> pdpb::TimeInterval {
         let seconds = (self.time.as_millis() + 500) / 1000;
         let seconds = u64::try_from(seconds).unwrap_or(u64::MAX).max(1);
@@ -66,14 +66,15 @@ fn per_s(count: u64, time: Duration) -> u64 {
     u64::try_from(u128::from(count) * 1000 / ms).unwrap_or(u64::MAX)
 }
 
-/// Remembers what was told last of one thing.
+/// The last reported traffic counters of a region or a store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Telling {
     told: Option<(Flow, Duration)>,
 }
 
 impl Telling {
-    /// What can be told now; `None` if there was no look before, or none long enough ago.
+    /// Returns the traffic since the last report, or `None` if there was no report or it is too
+    /// recent.
     pub fn tell(&self, flow: Flow, now: Duration) -> Option<Interval> {
         let (before, at) = self.told?;
         let time = now.saturating_sub(at);
@@ -81,25 +82,25 @@ impl Telling {
         (time >= TOLD_INTERVAL_MIN).then_some(Interval { flow, time })
     }
 
-    /// Notes that everything up to now was told.
+    /// Records that all traffic up to `now` was reported.
     pub fn note(&mut self, flow: Flow, now: Duration) {
         self.told = Some((flow, now));
     }
 
-    /// Whether nothing was told yet.
+    /// Returns whether nothing has been reported yet.
     pub fn is_new(&self) -> bool {
         self.told.is_none()
     }
 }
 
-/// A region as the last look found it.
+/// A region's traffic at the last poll.
 #[derive(Clone, Copy, Debug, Default)]
 struct Looked {
     flow: Flow,
     is_busy: bool,
 }
 
-/// Flow of all regions of this store.
+/// The traffic of all regions of this store.
 #[derive(Debug, Default)]
 pub struct Flows {
     looked: Mutex<Looks>,
@@ -112,19 +113,20 @@ struct Looks {
     total: Flow,
 }
 
-/// What a look found in a region.
+/// The result of polling one region.
 #[derive(Clone, Debug)]
 pub struct Found {
     /// The region.
     pub entry: Arc<RegionEntry>,
-    /// What was added since the look before.
+    /// The traffic since the previous poll.
     pub added: Interval,
-    /// Whether it was not busy then and is now.
+    /// Whether the region has become busy since the previous poll.
     pub has_become_busy: bool,
 }
 
 impl Flows {
-    /// Looks at all regions; those that were or are in use.
+    /// Polls all regions, and returns those that have new traffic or were busy at the previous
+    /// poll.
     pub fn look(&self, entries: Vec<Arc<RegionEntry>>, now: Duration) -> Vec<Found> {
         let looks = &mut *self.looked.lock();
         let time = now.saturating_sub(looks.at);
@@ -155,13 +157,14 @@ impl Flows {
         found
     }
 
-    /// Whether the last look found a region busy.
+    /// Returns whether a region was busy at the last poll.
     pub fn is_busy(&self, group: GroupId) -> bool {
         let looks = self.looked.lock();
         looks.regions.get(&group).is_some_and(|known| known.is_busy)
     }
 
-    /// What all regions together, those that are gone included, had served by the last look.
+    /// Returns the cumulative traffic of all regions as of the last poll, including regions that
+    /// have since left.
     pub fn total(&self) -> Flow {
         self.looked.lock().total
     }

@@ -1,29 +1,29 @@
-//! How often a store reports, and how long it waits.
+//! A store's reporting intervals and timeouts.
 
 use std::time::Duration;
 
-/// The default is right for every process. The simulator, in which a whole life takes seconds, sets
-/// shorter ones.
+/// Reporting intervals and timeouts. Real processes use the defaults. The simulator sets shorter
+/// ones, because its runs last only seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
-    /// The longest time between heartbeats of the store that placement may ask for.
+    /// Maximum interval between store heartbeats that placement may request.
     pub store_heartbeat_max: Duration,
-    /// Seconds between heartbeats of a region at rest.
+    /// Seconds between heartbeats of an idle region.
     pub region_at_rest_s: u64,
-    /// Time between heartbeats of a region about which something is under way.
+    /// Interval between heartbeats of a region with a change in progress.
     pub region_under_way: Duration,
-    /// A peer that is silent for longer is reported as down.
+    /// Time after which a silent peer is reported as down.
     pub down_after: Duration,
-    /// Time the leader has to carry out an order.
+    /// Timeout for the leader to execute an order.
     pub order_time_max: Duration,
-    /// Time between searches for peers without a leader.
+    /// Interval between searches for peers without a leader.
     pub orphan_search: Duration,
-    /// How long a peer has no leader before placement is asked about it: far longer than an election
-    /// or than the news of a change of membership take.
+    /// Time without a leader after which a peer's membership is checked with placement. It is far
+    /// longer than an election or the propagation of a membership change.
     pub leaderless: Duration,
-    /// Time between looks whether history of transactional keys can go.
+    /// Interval between garbage collection rounds for transactional keys.
     pub collection: Duration,
-    /// How long a transaction may hold locks on raw keys before it is ended.
+    /// Maximum time for which a transaction may hold locks on raw keys before it is ended.
     pub raw_lock_life: Duration,
 }
 

@@ -1,12 +1,13 @@
-//! What the store tells placement, and what placement tells back.
+//! The store's reports to placement, and the handling of placement's responses.
 //!
-//! A store registers at each start (`registration`). Then `store` sends its heartbeat every second, `regions`
-//! one for each region that is led here: at once when its leader, epoch or peers changed, soon while
-//! something about it is under way or it is busy, otherwise now and then; with what was read and written
-//! meanwhile ([`flows`]). Orders come back on the same stream and are carried out by the region's leader
-//! (`order`); placement sees their outcome in later heartbeats. Peers without a leader ask placement whether
-//! they still belong to their region ([`orphans`]). Tombstones are reported, and go when placement says so
-//! (`tombstones`).
+//! A store registers at each start (`registration`). Then `store` sends the store's heartbeat every
+//! second, and `regions` sends one for each region led here. A region is reported immediately when
+//! its leader, epoch or peers change, frequently while it is busy or a change is in progress, and
+//! otherwise at long intervals. Heartbeats include the traffic since the previous one ([`flows`]).
+//! Orders arrive on the same stream and are executed by the region's leader (`order`); placement
+//! sees their outcome in later heartbeats. Peers without a leader ask placement whether they still
+//! belong to their region ([`orphans`]). Tombstones are reported, and removed when placement allows
+//! it (`tombstones`).
 
 mod changed_regions;
 pub mod flows;
@@ -41,56 +42,59 @@ pub use changed_regions::ChangedRegions;
 pub use flows::Flows;
 pub use intervals::Intervals;
 
-/// What reporting works with.
+/// The state shared by the reporting tasks.
 #[derive(Clone)]
 pub struct Reporting {
     /// The node, the placement driver and the clocks.
     pub platform: Arc<dyn Platform>,
     /// This store.
     pub store: StoreId,
-    /// Where the data lies.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// How often things are reported.
+    /// The reporting intervals and timeouts.
     pub intervals: Intervals,
-    /// Set by what placement tells.
+    /// The placement time, updated from heartbeat responses.
     pub clock: Arc<PlacementClock>,
-    /// What happened to regions since they were last reported.
+    /// The regions that changed since they were last reported.
     pub changed_regions: Arc<ChangedRegions>,
-    /// What placement told.
+    /// The latest cluster state received from placement.
     pub told: Arc<Told>,
-    /// Who splits regions.
+    /// Splits regions.
     pub splitter: Arc<Splitter>,
-    /// How large the regions led here are.
+    /// The sizes of the regions that this store leads.
     pub sizes: Arc<Sizes>,
-    /// What is read and written here.
+    /// This store's read and write traffic.
     pub flows: Arc<Flows>,
-    /// Which transactions wait here for the locks of others.
+    /// The transactions that wait for locks on this store.
     pub lock_waits: Arc<LockWaits>,
-    /// How far back transactional keys are read here.
+    /// The oldest timestamps recently read on this store.
     pub long_reads: Arc<LongReads>,
-    /// Ends reporting.
+    /// The signal that stops reporting.
     pub stop: Stop,
-    /// What happens when placement belongs to another cluster.
+    /// Reports a fatal error, such as placement belonging to another cluster.
     pub fatal: Fatal,
 }
 
-/// What placement told this store last.
+/// The latest cluster state that this store received from placement.
 #[derive(Debug)]
 pub struct Told {
     wanted_replicas: AtomicU32,
     hears: AtomicBool,
     cluster_version: AtomicU32,
-    /// Up to where transactional keys can't be read any more, and where no transaction is left.
+    /// Transactional keys can no longer be read before `safe_point`. No transaction that began
+    /// before `cleared` remains.
     safe_point: AtomicU64,
     cleared: AtomicU64,
-    /// The same, by the doing of this store; it tells placement.
+    /// The timestamp before which this store itself has resolved all transactions. It is reported
+    /// to placement.
     cleared_here: AtomicU64,
-    /// What the data directory says beside who lives in it.
+    /// The metadata that the data directory keeps alongside the store's identity.
     record: Arc<IdentityRecord>,
 }
 
 impl Told {
-    /// Nothing yet but the cluster version, which an earlier start left in the data directory.
+    /// Creates the initial state. Only the cluster version is known, as saved in the data directory
+    /// by an earlier start.
     pub fn new(record: Arc<IdentityRecord>) -> Told {
         Told {
             wanted_replicas: AtomicU32::default(),
@@ -103,19 +107,20 @@ impl Told {
         }
     }
 
-    /// The cluster version in force: which kinds of log entries, messages and files may be written
-    /// (`tinykv_node::version`). It never falls, over restarts neither.
+    /// Returns the cluster version in force, which determines the kinds of log entries, messages
+    /// and files that may be written (`tinykv_node::version`). It never decreases, even across
+    /// restarts.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.load(Ordering::Relaxed)
     }
 
-    /// What the data directory says beside who lives in it.
+    /// Returns the metadata that the data directory keeps alongside the store's identity.
     pub fn record(&self) -> &Arc<IdentityRecord> {
         &self.record
     }
 
-    /// How many voters a region needs to acknowledge its first write; `None` while placement has
-    /// not said.
+    /// Returns the number of voters a region needs before it acknowledges its first write, or
+    /// `None` until placement has reported it.
     pub fn wanted_replicas(&self) -> Option<u32> {
         match self.wanted_replicas.load(Ordering::Relaxed) {
             0 => None,
@@ -123,19 +128,20 @@ impl Told {
         }
     }
 
-    /// The safe point of transactional keys, and up to where no transaction is left that began before it.
+    /// Returns the safe point of transactional keys, and the timestamp before which all
+    /// transactions are resolved.
     pub fn history(&self) -> (Timestamp, Timestamp) {
         let [safe_point, cleared] = [&self.safe_point, &self.cleared];
         let timestamp = |told: &AtomicU64| Timestamp(told.load(Ordering::Relaxed));
         (timestamp(safe_point), timestamp(cleared))
     }
 
-    /// Up to where this store has ended all transactions, wherever they were.
+    /// Returns the timestamp before which this store has resolved all transactions in the cluster.
     pub fn cleared_here(&self) -> Timestamp {
         Timestamp(self.cleared_here.load(Ordering::Relaxed))
     }
 
-    /// This store has done so.
+    /// Records that this store has resolved all transactions that began before `upto`.
     pub fn set_cleared_here(&self, upto: Timestamp) {
         self.cleared_here.fetch_max(upto.0, Ordering::Relaxed);
     }
@@ -145,7 +151,7 @@ impl Told {
         self.cleared.fetch_max(cleared, Ordering::Relaxed);
     }
 
-    /// Whether placement answered the last heartbeat.
+    /// Returns whether placement answered the last heartbeat.
     pub fn placement_hears(&self) -> bool {
         self.hears.load(Ordering::Relaxed)
     }
@@ -154,7 +160,7 @@ impl Told {
         self.wanted_replicas.store(wanted, Ordering::Relaxed);
     }
 
-    /// Only once it is durable.
+    /// Raises the cluster version. The new version must already be persisted.
     fn set_cluster_version(&self, version: u32) {
         self.cluster_version.fetch_max(version, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Orders of placement, as things a leader can do.
+//! Translates placement's orders into tasks for a region's leader.
 
 use tinykv_proto::eraftpb::ConfChangeType;
 use tinykv_proto::{metapb, pdpb};
@@ -13,40 +13,40 @@ use crate::splitting::Places;
 pub(super) struct Order {
     /// The region.
     pub group: GroupId,
-    /// What its leader is to do.
+    /// The task for the region's leader.
     pub task: Task,
 }
 
-/// What a leader is to do.
+/// A task for a region's leader.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
-    /// Something it does by itself.
+    /// An action that the leader executes directly.
     Admin(AdminAction),
-    /// Split the region, for which placement gives ids first.
+    /// A split, which first needs ids from placement.
     Split {
-        /// For which epoch, as a whole.
+        /// The epoch that the order is for. Both of its components must match.
         epoch: RegionEpoch,
-        /// Where.
+        /// The split points.
         places: Places,
     },
 }
 
-/// Why an order is not carried out.
+/// The reason an order is not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotCarriedOut {
     /// Placement did not accept the region's heartbeat.
     #[error("the heartbeat was refused: {0}")]
     HeartbeatRefused(String),
-    /// The order lacks what it needs.
+    /// The order does not name the peer it applies to.
     #[error("the order names no peer")]
     NoPeer,
-    /// The target of a merge is not here, or has changed since.
-    #[error("region {0}, the target of a merge, is not here as the order has it")]
+    /// The merge target is not on this store, or has changed since the order was issued.
+    #[error("the merge target, region {0}, is not on this store or has changed")]
     NoTarget(GroupId),
 }
 
-/// What a response on the heartbeat stream asks for; `None` if nothing. `region` is what the store
-/// knows of the region, `neighbour` what it knows of others.
+/// Extracts the order from a heartbeat response, if it has one. `region` is the store's view of the
+/// region, and `neighbour` looks up other local regions.
 pub(super) fn order(
     response: &pdpb::RegionHeartbeatResponse,
     region: Option<&Region>,
@@ -81,7 +81,7 @@ pub(super) fn order(
     }))
 }
 
-/// Several changes are one joint change, or none of them is made.
+/// Combines the changes into one joint change. Fails if any of them is invalid.
 fn change_peers(
     changes: &[pdpb::ChangePeer],
     for_epoch: Option<metapb::RegionEpoch>,
@@ -105,8 +105,8 @@ fn change_peer(
     Ok(match change.change_type() {
         ConfChangeType::AddNode if role == Some(PeerRole::Learner) => PeerChange::Promote(id),
         ConfChangeType::AddLearnerNode if role == Some(PeerRole::Voter) => PeerChange::Demote(id),
-        // A new voter starts as a learner: it must not count before it has the data. Placement
-        // asks again once it sees the learner.
+        // A new voter starts as a learner, because it must not count towards the quorum before it
+        // has the data. Placement repeats the order once it sees the learner.
         ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
             PeerChange::AddLearner(Peer::learner(id, StoreId(peer.store_id)))
         }
@@ -122,7 +122,8 @@ fn transfer_leader(transfer: &pdpb::TransferLeader) -> Result<AdminAction, NotCa
     })
 }
 
-/// A target whose peers are where the region's are has one on this store, which knows it.
+/// Builds a merge from the local view of the target. The target's peers are on the same stores as
+/// the region's, so this store has one.
 fn merge_into(
     merge: &pdpb::Merge,
     for_epoch: Option<metapb::RegionEpoch>,
@@ -138,7 +139,8 @@ fn merge_into(
     })
 }
 
-/// With keys they count, whatever the policy says; without, the middle is found here.
+/// Builds a split at the given keys, regardless of the policy. Without keys, the store finds the
+/// middle itself.
 fn split_region(split: &pdpb::SplitRegion, for_epoch: Option<metapb::RegionEpoch>) -> Task {
     let places = match split.keys.as_slice() {
         [] if split.policy() != pdpb::CheckPolicy::Usekey => Places::Middle,
@@ -300,7 +302,7 @@ mod tests {
         assert_eq!(places(pdpb::CheckPolicy::Usekey, &[b"k"]), keys);
         assert_eq!(places(pdpb::CheckPolicy::Approximate, &[]), Places::Middle);
         assert_eq!(places(pdpb::CheckPolicy::Scan, &[]), Places::Middle);
-        // Refused by the splitter with a sentence.
+        // The splitter refuses this with an explanation.
         assert_eq!(
             places(pdpb::CheckPolicy::Usekey, &[]),
             Places::At(Vec::new())

@@ -1,15 +1,15 @@
-//! Peers that nobody told that they were removed.
+//! Destroys orphans: peers that were never notified of their removal.
 //!
-//! A peer that was away while its region removed it usually learns of it from the others. If they
-//! are gone, too (the region moved away altogether), only placement knows. So a peer that has had
-//! no leader for long asks it, and is destroyed if the region went on without it. A damaged peer
-//! never has a leader again, and asks nobody who could tell it: it is looked after from the start,
-//! or its place would stay taken, and no younger peer of the region could come here.
+//! A peer that was offline when its region removed it usually learns this from the other peers. If
+//! those have all moved too, only placement knows. A peer that has had no leader for a long time is
+//! therefore checked with placement, and is destroyed if it is no longer a member. A damaged peer
+//! never has a leader again and contacts no other peer, so it is checked without that delay.
+//! Otherwise it would keep its slot, and no newer peer of the region could be added to this store.
 //!
-//! Of a region that was merged into another placement knows nothing but that another has its keys, at
-//! a version that is higher than any the region had: the first key of a region never leaves it but
-//! by a merge. (A peer that is frozen, and whose target lives here and may yet need it, does not go
-//! when it is told to; the driver sees to that.)
+//! After a merge, placement knows only that another region holds the source's keys, at a version
+//! higher than any the source had. This is conclusive, because a region loses its first key only
+//! through a merge. (The driver does not destroy a frozen peer whose merge target is on this store
+//! and may still need it.)
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tinykv_replica::GroupStatus;
 use super::Reporting;
 use crate::placement::CallError;
 
-/// Looks for orphans until it is told to stop.
+/// Searches for orphans periodically until the store stops.
 pub(super) async fn run(reporting: Reporting) {
     let mut leaderless = BTreeMap::new();
     while !reporting.stop.is_requested() {
@@ -40,7 +40,8 @@ pub(super) async fn run(reporting: Reporting) {
     }
 }
 
-/// Peers that have had no leader for long. `since` keeps when each was first seen without one.
+/// Returns the peers that have had no leader for a long time. `since` tracks when each was first
+/// seen without one.
 fn long_leaderless(
     reporting: &Reporting,
     since: &mut BTreeMap<(GroupId, PeerId), Duration>,
@@ -65,7 +66,8 @@ fn long_leaderless(
     long.map(|(peer, _)| *peer).collect()
 }
 
-/// Asks about the peer of a group, if it is one that `is_meant`.
+/// Checks a group's local peer with placement, and destroys it if it matches `is_meant` and is an
+/// orphan.
 async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStatus) -> bool) {
     let known = match look_up(reporting, group).await {
         Ok(Some(known)) => known,
@@ -81,19 +83,19 @@ async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStat
     };
     let peer = status.peer.id;
     let directory = reporting.platform.directory();
-    // A peer that has no region yet is behind.
+    // A peer that has no region state yet counts as being behind.
     let version_here = |other| {
         let view = directory.group(other)?.view();
         let state = view.state.as_ref();
         Some(state.map_or(0, |state| state.region.epoch.version))
     };
     if is_orphan(group, &status, &known, version_here) {
-        tracing::info!(%group, %peer, "the region went on without this peer; it is destroyed");
+        tracing::info!(%group, %peer, "destroying a peer that its region no longer has");
         reporting.platform.destroy(group, peer);
     }
 }
 
-/// The region, or who has its first key by now.
+/// Looks up a region at placement, or, if it is unknown, the region that holds its first key.
 async fn look_up(
     reporting: &Reporting,
     group: GroupId,
@@ -108,9 +110,10 @@ async fn look_up(
     }
 }
 
-/// Whether a peer has no leader because the region went on without it. `known` is what placement
-/// knows of its region, or, if it knows no such region, of the one that holds its first key. Where that
-/// one lives on this store and has yet to come to that version, it may need the peer, and looks after it.
+/// Returns whether a peer has no leader because it was removed or its region was merged. `known` is
+/// placement's view of its region or, if that is unknown, of the region that holds its first key.
+/// If the latter has a peer on this store that has not yet reached that version, it may still need
+/// this peer and is responsible for removing it.
 pub fn is_orphan(
     group: GroupId,
     status: &GroupStatus,
@@ -125,16 +128,17 @@ pub fn is_orphan(
         }
 }
 
-/// Whether another region, which holds the first key of one that was at version `seen`, got it after
-/// that (then that one was merged), and, if it lives here, at version `here`, knows that, too.
+/// Returns whether a region last seen at version `seen` was merged away: `known`, which holds its
+/// first key, has a higher version. A local peer of `known`, at version `here`, must also have
+/// reached that version.
 fn has_taken_over(seen: u64, known: &metapb::Region, here: Option<u64>) -> bool {
     let version = known.region_epoch.map_or(0, |epoch| epoch.version);
     version > seen && here.is_none_or(|here| here >= version)
 }
 
-/// Whether the region as placement knows it no longer has the peer, by a change of membership
-/// later than `seen`, at which the peer was a member for certain. Placement may be behind: what it
-/// knows may be from before the peer was added.
+/// Returns whether placement shows that the peer was removed by a membership change after `seen`, a
+/// configuration version at which it was certainly a member. The version matters because
+/// placement's view may predate the peer's addition.
 fn went_on_without(peer: PeerId, seen: u64, known: &metapb::Region) -> bool {
     let newer = known
         .region_epoch

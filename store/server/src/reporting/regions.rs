@@ -1,4 +1,4 @@
-//! Heartbeats of the regions that are led here, and the orders that come back.
+//! Sends heartbeats for the regions that this store leads, and executes the orders returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +22,15 @@ use crate::service::{peer_to_proto, region_to_proto};
 use crate::splitting::sizes::measure;
 use crate::splitting::{Places, SplitReason};
 
-/// Heartbeats that wait to be sent; further ones are sent later.
+/// Maximum number of queued heartbeats. Further ones are sent later.
 const QUEUE_MAX: usize = 1024;
-/// Time between two looks at which heartbeats are due, at least.
+/// Minimum interval between two checks for due heartbeats.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Regions whose shard is asked about them at a time.
+/// Maximum number of regions in one status query to the shards.
 const ASKED_AT_ONCE: usize = 128;
 
-/// Reports until it is told to stop; a broken stream is opened again, to whoever leads then.
+/// Reports regions until the store stops. A broken stream is reopened to the current placement
+/// leader.
 pub(super) async fn run(reporting: Reporting) {
     let mut reporter = Reporter {
         due: BTreeMap::new(),
@@ -39,8 +40,8 @@ pub(super) async fn run(reporting: Reporting) {
     };
     while !reporter.reporting.stop.is_requested() {
         let (heartbeats, stream) = mpsc::channel(QUEUE_MAX);
-        // The first heartbeats wait in the stream when it is opened: a server may want to see
-        // one before it answers.
+        // Queue the first heartbeats before opening the stream, because a server may wait for one
+        // before it responds.
         reporter.note_all();
         reporter.send_due(&heartbeats).await;
         let platform = Arc::clone(&reporter.reporting.platform);
@@ -64,21 +65,21 @@ pub(super) async fn run(reporting: Reporting) {
 
 struct Reporter {
     reporting: Reporting,
-    /// When each region led here is to be reported next.
+    /// The time of the next heartbeat of each region led here.
     due: BTreeMap<GroupId, Duration>,
-    /// When a region was last ordered something.
+    /// The time at which each region last received an order.
     ordered: BTreeMap<GroupId, Duration>,
-    /// What was told of the flow of each region led here.
+    /// The last reported traffic of each region led here.
     told: BTreeMap<GroupId, Telling>,
 }
 
 type Heartbeats = mpsc::Sender<pdpb::RegionHeartbeatRequest>;
 
-/// What became of a heartbeat.
+/// The result of trying to send a heartbeat.
 enum Sent {
-    /// The next one is due then.
+    /// The heartbeat was queued, and the next one is due at this time.
     Again(Duration),
-    /// The region is not led here any more, so there is none.
+    /// No heartbeat was sent, because this store does not lead the region.
     NotLedHere,
     /// The stream is full or broken.
     NoRoom,
@@ -91,7 +92,7 @@ impl Reporter {
         }
     }
 
-    /// Works on one stream until it breaks or all is to stop.
+    /// Serves one stream until it breaks or the store stops.
     async fn report(&mut self, heartbeats: &Heartbeats, mut orders: Orders) {
         loop {
             let patience = self.until_due();
@@ -121,7 +122,7 @@ impl Reporter {
         }
     }
 
-    /// How long nothing is due.
+    /// Returns the time until the next heartbeat is due.
     fn until_due(&self) -> Duration {
         let now = self.reporting.platform.now();
         let next = self.due.values().min();
@@ -140,7 +141,7 @@ impl Reporter {
                 match self.send(*group, status, now, heartbeats) {
                     Sent::Again(at) => self.due.insert(*group, at),
                     Sent::NotLedHere => self.due.remove(group),
-                    // It stays due.
+                    // The heartbeat remains due.
                     Sent::NoRoom => return,
                 };
             }
@@ -193,7 +194,8 @@ impl Reporter {
         Some(heartbeat)
     }
 
-    /// Adds what was read and written to a heartbeat; what was told once it is sent.
+    /// Adds the region's traffic to a heartbeat. Returns the state to record once the heartbeat is
+    /// sent.
     fn tell_flow(
         &self,
         group: GroupId,
@@ -286,7 +288,7 @@ impl Reporter {
         platform.spawn("order", Box::pin(order));
     }
 
-    /// Lets a region acknowledge writes once it has as many voters as placement wants (F4).
+    /// Opens a region for writes once it has as many voters as placement requires (F4).
     fn open_if_complete(&self, status: &GroupStatus) {
         let Some(wanted) = self.reporting.told.wanted_replicas() else {
             return;
@@ -324,8 +326,8 @@ fn is_under_way(status: &GroupStatus) -> bool {
     changing || !status.pending_peers.is_empty()
 }
 
-/// What a leader tells about its region; `None` if it is no member of it any more. A peer that is
-/// silent for `down_after` is reported as down.
+/// Builds a leader's heartbeat, or returns `None` if the leader is no longer a member of the
+/// region. A peer that has been silent for `down_after` is reported as down.
 fn heartbeat(
     status: &GroupStatus,
     region: &Region,

@@ -1,4 +1,4 @@
-//! A start of the store becomes known to placement.
+//! Registers each start of the store with placement.
 
 use tinykv_node::failure::Failure;
 use tinykv_proto::metapb;
@@ -14,10 +14,10 @@ use crate::raw_locks::sweeper;
 use crate::splitting::sizes;
 
 impl Reporting {
-    /// Registers this start of the store. False when the store is to stop before that.
+    /// Registers this start of the store. Returns false if a stop is requested first.
     ///
     /// # Errors
-    /// Placement does not let it in.
+    /// Fails if placement rejects the store.
     pub async fn register(&self, card: &metapb::Store) -> Result<bool, Failure> {
         let platform = self.platform.as_ref();
         let put = || platform.put_store(card.clone());
@@ -31,11 +31,11 @@ impl Reporting {
         }
     }
 
-    /// An id that is drawn now tells those of new peers from those of peers that a damaged log may
-    /// have lost.
+    /// Allocates an id that separates new peers from those that a damaged log may have lost, and
+    /// passes it to the node.
     ///
     /// # Errors
-    /// Placement refuses.
+    /// Fails if placement refuses the allocation.
     pub async fn tell_new_peers(&self) -> Result<(), Failure> {
         let platform = self.platform.as_ref();
         if let Some(ids) = platform.insist(&self.stop, || platform.allocate(1)).await {
@@ -48,8 +48,8 @@ impl Reporting {
         Ok(())
     }
 
-    /// The tasks of a registered store, by name; each works until it is told to stop. Regions of
-    /// `split_size` bytes are split, and those whose load exceeds `by_load`.
+    /// Returns the named background tasks of a registered store. Each runs until the store stops.
+    /// Regions are split when they reach `split_size` bytes or their load exceeds `by_load`.
     pub fn tasks(
         &self,
         split_size: u64,

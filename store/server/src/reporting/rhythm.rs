@@ -1,4 +1,4 @@
-//! How often a region is reported.
+//! The heartbeat schedule of a region.
 
 use std::time::Duration;
 
@@ -6,26 +6,26 @@ use tinykv_raft::GroupId;
 
 use super::Intervals;
 
-/// Time between heartbeats of a region that is busy.
+/// Interval between heartbeats of a busy region.
 const BUSY: Duration = Duration::from_secs(3);
 
-/// What decides when a region is reported again, unless something happens to it before.
+/// A region's activity level, which determines when it is next reported unless it changes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rhythm {
-    /// Something about it is under way.
+    /// A change is in progress.
     UnderWay,
-    /// It is busy.
+    /// The region is busy.
     Busy,
-    /// Neither.
+    /// The region is neither changing nor busy.
     AtRest,
 }
 
 impl Rhythm {
-    /// When a region that is reported now is reported again.
+    /// Returns the time of the next heartbeat for a region that is reported at `now`.
     ///
-    /// Regions at rest are reported on whole seconds, each on those that its id gives it. So
-    /// thousands of them wake this process and placement once a second and not all the time, and
-    /// a second has a tenth of them to report, even if all came to be led here at once.
+    /// Idle regions are reported on whole seconds, in a slot determined by their id. Thousands of
+    /// them therefore wake this process and placement only once a second. Each second covers a
+    /// tenth of them, even if this store became the leader of all at the same time.
     pub(super) fn next(self, group: GroupId, now: Duration, intervals: &Intervals) -> Duration {
         match self {
             Rhythm::UnderWay => now + intervals.region_under_way,

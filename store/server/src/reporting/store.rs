@@ -15,18 +15,18 @@ use crate::load_split::watch::Thresholds;
 use crate::placement::{CallError, directory_failure};
 use crate::value::PlacementTime;
 
-/// Time between two heartbeats unless placement asks for another.
+/// Interval between heartbeats, unless placement requests another.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval placement may ask for.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Stores that one heartbeat tells of as unreachable.
+/// Maximum number of unreachable stores reported in one heartbeat.
 const UNREACHABLE_MAX: usize = 32;
 
-/// Sends heartbeats until it is told to stop; the last one says so.
+/// Sends heartbeats until the store stops. The last one announces the shutdown.
 ///
-/// Beside its stats a heartbeat says from where on this store splits regions, so that placement
-/// merges none that would be split again.
+/// Besides its statistics, a heartbeat carries this store's split thresholds, so that placement
+/// does not merge regions that would be split again.
 pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
     let platform = reporting.platform.as_ref();
     let started = platform.env().wall_clock();
@@ -97,7 +97,7 @@ pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Threshol
     }
 }
 
-/// Stores that cannot be reached, as placement is told. Those first that were not for the longest.
+/// Converts unreachable stores for a heartbeat, longest outage first.
 fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
     stores.sort_by_key(|it| std::cmp::Reverse(it.lasting));
     let told = stores.into_iter().take(UNREACHABLE_MAX);
@@ -110,9 +110,9 @@ fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
     told.collect()
 }
 
-/// Whether this process must not go on under its identity: it runs on a copy of a directory that
-/// was started elsewhere since, it was removed from the cluster, or placement is another
-/// cluster's (D9).
+/// Returns whether an error means that this process must stop: it runs on a copy of a directory
+/// that has since been started elsewhere, it was removed from the cluster, or placement belongs to
+/// another cluster (D9).
 fn is_final(error: &CallError) -> bool {
     match error {
         CallError::OtherCluster { .. } => true,
@@ -123,7 +123,7 @@ fn is_final(error: &CallError) -> bool {
     }
 }
 
-/// Takes note of what placement told; the time to the next heartbeat.
+/// Applies a heartbeat response, and returns the time until the next heartbeat.
 fn hear(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
     let time = PlacementTime(answer.time_ms);
     reporting.clock.observe(time, reporting.platform.now());
@@ -157,7 +157,7 @@ fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pd
         .env()
         .available_space(&reporting.data_dir)
         .unwrap_or_else(|error| {
-            tracing::debug!("cannot tell the free space: {error}");
+            tracing::debug!("cannot determine the free space: {error}");
             0
         });
     let flow = told.map(|told| told.flow).unwrap_or_default();
@@ -193,7 +193,7 @@ mod tests {
         };
         assert!(is_final(&refused(ErrorType::Unknown)));
         assert!(is_final(&refused(ErrorType::StoreTombstone)));
-        // Placement that lost its memory, or does not know us yet, is no reason to stop serving.
+        // The store keeps serving if placement has lost its state or does not know the store yet.
         assert!(!is_final(&refused(ErrorType::EntryNotFound)));
         assert!(!is_final(&refused(ErrorType::NotBootstrapped)));
         assert!(!is_final(&CallError::Unreachable {

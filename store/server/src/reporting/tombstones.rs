@@ -1,32 +1,32 @@
-//! Which tombstones placement is told of, a few with each heartbeat.
+//! Reports tombstones to placement, one batch per heartbeat.
 
 use tinykv_proto::pdpb;
 use tinykv_raft::{GroupId, PeerId};
 
-/// Tombstones that one heartbeat tells of.
+/// Maximum number of tombstones in one heartbeat.
 pub(super) const TOLD_MAX: usize = 256;
 
-/// The part of the tombstones whose turn it is.
+/// A cursor that cycles through the tombstones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turn {
-    /// Told of up to this group.
+    /// The last group reported.
     told: GroupId,
 }
 
 impl Turn {
-    /// The next part begins above this group.
+    /// Returns the group after which the next batch begins.
     pub(super) fn above(self) -> GroupId {
         self.told
     }
 
-    /// A part was told: what follows is the next one, or the first again.
+    /// Advances past a reported batch, wrapping around after the last one.
     pub(super) fn pass(&mut self, part: &[(GroupId, PeerId)]) {
         let last = part.last().filter(|_| part.len() == TOLD_MAX);
         self.told = last.map_or(GroupId::default(), |(group, _)| *group);
     }
 }
 
-/// Tombstones as placement is told of them.
+/// Converts tombstones for a heartbeat.
 pub(super) fn to_proto(part: &[(GroupId, PeerId)]) -> Vec<pdpb::RemovedPeer> {
     let told = part.iter().map(|(group, peer)| pdpb::RemovedPeer {
         region_id: group.0,

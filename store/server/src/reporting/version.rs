@@ -1,4 +1,4 @@
-//! The cluster version as placement tells it: durable here before it is used.
+//! Follows the cluster version that placement reports, persisting it before it is used.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use tinykv_proto::pdpb;
 
 use super::Reporting;
 
-/// Takes note of the version in force and prepares the data directory for the one wanted. True when
-/// placement waits to hear of that.
+/// Adopts the version in force and prepares the data directory for the requested one. Returns true
+/// if placement is waiting for confirmation of that.
 pub(super) async fn follow(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> bool {
     let (in_force, wanted) = (answer.version, answer.version_wanted);
-    // Placement refuses processes that do not know the version in force.
+    // Placement rejects processes that do not support the version in force.
     if in_force.max(wanted) > CLUSTER_VERSION_MAX {
         return false;
     }
@@ -32,7 +32,7 @@ pub(super) async fn follow(reporting: &Reporting, answer: &pdpb::StoreHeartbeatR
             wanted > known.required
         }
         Ok(Err(error)) => {
-            tracing::warn!("the cluster version cannot be written down: {error}");
+            tracing::warn!("cannot persist the cluster version: {error}");
             false
         }
         Err(_closed) => false,

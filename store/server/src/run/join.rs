@@ -1,4 +1,4 @@
-//! How a store becomes one of its cluster.
+//! Joins a store to its cluster, bootstrapping the cluster if necessary.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,11 +22,11 @@ use crate::machine::RawMachine;
 use crate::placement::{CallError, Placement, call_failure, directory_failure};
 use crate::service::region_to_proto;
 
-/// How often it is looked whether the first regions are led.
+/// Interval at which the first regions are polled for a leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Makes a new data directory that of a store of the cluster that placement drives. False when the store
-/// is to stop before that.
+/// Gives a new data directory a store identity in placement's cluster. Returns false if a stop is
+/// requested first.
 pub(super) async fn establish(
     dir: &mut DataDir,
     placement: &Placement,
@@ -50,12 +50,12 @@ pub(super) async fn establish(
     Ok(true)
 }
 
-/// Registers a store that was there before, while none of its peers takes part yet: a process on an
-/// outdated copy of the data directory ends here (D9). Without placement it goes on for now, and the other
-/// stores tell copies apart.
+/// Registers a restarted store before any of its peers becomes active, so that a process on an
+/// outdated copy of the data directory fails here (D9). If placement is unavailable, the store
+/// continues provisionally, and the other stores detect copies.
 ///
 /// # Errors
-/// It may not go on.
+/// Fails if placement rejects the store.
 pub(super) async fn come_back(
     placement: &Placement,
     card: &metapb::Store,
@@ -63,7 +63,7 @@ pub(super) async fn come_back(
 ) -> Result<(), Failure> {
     match placement.put_store(card.clone()).await {
         Ok(()) => Ok(()),
-        // It ended before the cluster was founded.
+        // The store last stopped before the cluster was bootstrapped.
         Err(CallError::Refused {
             kind: pdpb::ErrorType::NotBootstrapped,
             ..
@@ -73,7 +73,7 @@ pub(super) async fn come_back(
     }
 }
 
-/// How the store introduces itself.
+/// Builds the description with which the store registers.
 pub(super) fn card(
     settings: &Settings,
     listening_on: SocketAddr,
@@ -100,7 +100,7 @@ pub(super) fn card(
     }
 }
 
-/// Founds the cluster if no store has. False when this one is to stop before that.
+/// Bootstraps the cluster unless another store has. Returns false if a stop is requested first.
 pub(super) async fn found(
     placement: &Placement,
     card: &metapb::Store,
@@ -132,7 +132,7 @@ struct Founding<'a> {
     stop: &'a Stop,
 }
 
-/// `None`: the store is to stop.
+/// The result of a step, or `None` if a stop was requested.
 type Outcome<T> = Option<Result<T, Failure>>;
 
 impl Founding<'_> {
@@ -171,7 +171,7 @@ impl Founding<'_> {
         self.offer(&plan).await
     }
 
-    /// Offers the plan to placement and carries it out if it is the one that counts.
+    /// Offers the plan to placement, and executes it if it is accepted.
     async fn offer(&self, plan: &Plan) -> Outcome<()> {
         let store = StoreId(self.card.id);
         let regions = plan.regions(store);
@@ -191,7 +191,7 @@ impl Founding<'_> {
         Some(removed.map_err(storage))
     }
 
-    /// Whether placement takes these regions as the cluster's first.
+    /// Offers the regions to placement, and returns whether they are the cluster's first regions.
     async fn is_accepted(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
         let offered = self
             .placement
@@ -207,7 +207,8 @@ impl Founding<'_> {
         }
     }
 
-    /// Whether the cluster was founded by this very plan, in an earlier try whose answer was lost.
+    /// Returns whether this plan bootstrapped the cluster in an earlier attempt whose response was
+    /// lost.
     async fn is_ours(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
         let Some(first) = planned.first() else {
             return Ok(false);
@@ -216,7 +217,7 @@ impl Founding<'_> {
         Ok(known.is_some_and(|known| known.peers == first.peers))
     }
 
-    /// Brings the peers to life and waits until each leads, which it does only when its birth is
+    /// Creates the peers and waits until each is a leader, which implies that its creation is
     /// durable.
     async fn carry_out(&self, births: Vec<Birth>) -> Option<()> {
         let directory = self.node.directory();

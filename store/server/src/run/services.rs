@@ -20,10 +20,10 @@ use crate::config::Settings;
 use crate::reporting::Reporting;
 use crate::service::Calls;
 
-/// How long a backup waits for placement.
+/// Timeout for a backup's calls to placement.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Starts the schedule of backups. Returns these services together with those for clients.
+/// Starts the backup schedule. Returns the operator services together with the client services.
 pub(super) fn routes(
     calls: &Calls,
     reporting: &Reporting,

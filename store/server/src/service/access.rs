@@ -1,5 +1,5 @@
-//! The keys that each request touches, and the level that its caller needs on them. No request is served
-//! without an entry here, because [`Call`](super::call::Call) requires one.
+//! The keys that each request accesses, and the access level that its caller needs on them. Every
+//! request needs an entry here, because [`Call`](super::call::Call) requires one.
 
 use std::iter::once;
 
@@ -15,9 +15,9 @@ use super::tikv_calls::{bounded, order};
 use super::{Calls, convert, transact};
 use crate::space::Space;
 
-/// A request whose caller can be checked before anything is read or proposed.
+/// A request whose caller can be authorized before anything is read or proposed.
 pub trait Guarded {
-    /// Its name in the audit log.
+    /// The request's name in the audit log.
     const NAME: &'static str;
 
     /// Refuses a caller that lacks a grant.
@@ -25,7 +25,8 @@ pub trait Guarded {
 }
 
 impl Calls {
-    /// The same calls on behalf of the caller of a request. Only the store's own requests have none.
+    /// Returns a handle that acts on behalf of the request's caller. Only the store's own requests
+    /// have no caller.
     pub(super) fn on_behalf_of<T>(&self, request: &mut Request<T>) -> Calls {
         Calls {
             shared: self.shared.clone(),
@@ -42,7 +43,8 @@ impl Calls {
         }
     }
 
-    /// Whether the caller has a level on a transactional key that its request does not name.
+    /// Returns whether the caller has `level` access to a transactional key that its request does
+    /// not name.
     pub(super) fn may(&self, level: Level, key: &[u8]) -> bool {
         self.session
             .iter()
@@ -50,7 +52,7 @@ impl Calls {
     }
 }
 
-/// A caller, and the family of the keys in its request.
+/// A caller, and the key family of its request.
 struct Needs<'a>(&'a Session, Family);
 
 impl Needs<'_> {
@@ -73,7 +75,8 @@ impl Needs<'_> {
         }
     }
 
-    /// A command that cannot be decoded is refused later, as malformed.
+    /// Authorizes a transaction's reads and writes. An undecodable command is refused later, as
+    /// malformed.
     fn transaction(&self, command: &Bytes) -> Result<(), Denial> {
         transact::decode(command).map_or(self.0.check_known(), |transaction| {
             self.keys(Read, transaction.keys())?;
@@ -103,7 +106,8 @@ fn keys_of(mutations: &[pb::Mutation]) -> impl Iterator<Item = &Bytes> {
     mutations.iter().map(|mutation| &mutation.key)
 }
 
-/// Messages have no type in common, but fields.
+/// Implements `Guarded` for requests. A macro is needed because the messages share fields but no
+/// type.
 macro_rules! guarded {
     ($family:ident, |$it:ident, $needs:ident| $($package:ident::$request:ident => $check:expr,)*) => {$(
         impl Guarded for $package::$request {
@@ -159,7 +163,8 @@ guarded! { transactional, |it, needs|
     pb::BatchGetRequest => needs.keys(Read, &it.keys),
     pb::ScanRequest => needs.scan(&it.start_key, &it.end_key, it.reverse),
     pb::ScanLockRequest => needs.range(Read, &it.start_key, &it.end_key),
-    // Stores act on the keys that a lock names, with their own rights.
+    // The caller also needs access to the keys that a lock names, because stores act on them with
+    // their own rights.
     pb::PrewriteRequest => needs
         .keys(Write, keys_of(&it.mutations).chain(once(&it.primary_lock)).chain(&it.secondaries)),
     pb::PessimisticLockRequest => needs.keys(Write, keys_of(&it.mutations).chain(once(&it.primary_lock))),
@@ -170,7 +175,8 @@ guarded! { transactional, |it, needs|
     pb::CheckSecondaryLocksRequest => needs.keys(Write, &it.keys),
     pb::DeleteRangeRequest => needs.range(Write, &it.start_key, &it.end_key),
     pb::UnsafeDestroyRangeRequest => needs.range(Admin, &it.start_key, &it.end_key),
-    // A reader has to get past locks, whose primary keys may lie anywhere. `resolve` believes nothing that it says.
+    // A reader must be able to resolve locks, whose primary keys may be anywhere. `resolve` does
+    // not trust the outcome that such a caller claims.
     pb::ResolveLockRequest => needs.keys(Read, &it.keys),
     pb::CheckTxnStatusRequest => needs.0.check_known(),
     pb::CleanupRequest => needs.0.check_known(),

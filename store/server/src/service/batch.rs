@@ -1,11 +1,11 @@
 //! `BatchCommands`: many calls on one stream.
 //!
-//! Every request id is answered, in any order and grouping; calls that are not served are answered
-//! with a region error of the same number. Each call runs on its own, and answers that are ready at
-//! the same time travel together. Nothing is read from the stream while the calls that are under
-//! way would exceed [`BYTES_MAX`] or [`CALLS_MAX`], nor while its client does not take answers; so
-//! a stream holds at most that and one message. When the client goes away, reads are dropped;
-//! writes end in tasks of their own.
+//! Every request id gets a response, in any order and grouping. An unsupported call gets an error
+//! in a response of the same type. Calls run independently, and responses that are ready at the
+//! same time are sent together. The stream is not read while the calls in flight would exceed
+//! [`BYTES_MAX`] or [`CALLS_MAX`], or while the client is not consuming responses, so a stream
+//! holds at most those limits plus one message. When the client disconnects, reads are dropped and
+//! writes finish in separate tasks.
 
 mod command;
 
@@ -24,23 +24,24 @@ use tonic::{Status, Streaming};
 
 use super::Calls;
 
-/// Bytes of calls under way on one stream, above which no further one begins.
+/// Limit on the bytes of calls in flight on one stream. No further call starts above it.
 const BYTES_MAX: usize = 16 << 20;
-/// Calls under way on one stream.
+/// Maximum number of calls in flight on one stream.
 const CALLS_MAX: usize = 2048;
-/// What a call costs beside its bytes.
+/// Fixed cost of a call in bytes, added to its length.
 const CALL_OVERHEAD: usize = 512;
-/// What the answer of a call for many pairs is taken to cost.
+/// Assumed size of a response with many pairs, in bytes.
 const LONG_ANSWER: usize = 512 << 10;
-/// Answers that travel together, at most: so many, and about so many bytes.
+/// Maximum number of responses, and approximate maximum bytes, that are sent together.
 const GROUP_CALLS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
-/// Calls under way are answered in about so many groups of at least so many, so that the client works on one while
-/// the store makes the next. With one group the two would take turns.
+/// Calls in flight are answered in about `GROUPS` groups of at least `GROUP_CALLS_MIN`, so that the
+/// client processes one group while the store produces the next. With a single group, the two would
+/// take turns.
 const GROUPS: usize = 4;
 const GROUP_CALLS_MIN: usize = 16;
 
-/// The next message; while memory is short, the client has to wait.
+/// Receives the next message, first waiting while memory is short.
 async fn message(
     calls: &Calls,
     requests: &mut Streaming<BatchCommandsRequest>,
@@ -53,18 +54,18 @@ async fn message(
 pub(super) struct Batch {
     calls: Arc<Calls>,
     requests: Streaming<BatchCommandsRequest>,
-    /// Whether more requests may come.
+    /// Whether more requests may arrive.
     open: bool,
-    /// Whether the last group was full, and should leave before more work is done.
+    /// Whether the last group was full, and should be sent before more work is done.
     is_group_full: bool,
-    /// Read from the stream, not begun.
+    /// Calls that were received but not yet started.
     waiting: VecDeque<(u64, Option<Asked>)>,
     running: FuturesUnordered<BoxFuture<'static, Done>>,
-    /// Cost of what is running.
+    /// Total cost of the running calls.
     cost: usize,
 }
 
-/// A call that was carried out.
+/// A completed call.
 struct Done {
     id: u64,
     cost: usize,
@@ -84,7 +85,8 @@ impl Batch {
         }
     }
 
-    /// The answers, until the client has ended the stream and every call is answered.
+    /// Returns the stream of responses, which ends once the client has closed its side and every
+    /// call is answered.
     pub(super) fn answers(self) -> impl Stream<Item = Result<BatchCommandsResponse, Status>> {
         futures::stream::unfold(self, async |mut batch| {
             batch.next().await.map(|answers| (answers, batch))
@@ -93,7 +95,8 @@ impl Batch {
 
     async fn next(&mut self) -> Option<Result<BatchCommandsResponse, Status>> {
         if std::mem::take(&mut self.is_group_full) {
-            // Once for the encoder to hand its buffer over, and once for the connection to write it.
+            // Yield twice: for the encoder to hand over its buffer, and for the connection to write
+            // it.
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
         }
@@ -138,7 +141,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Begins what waits, as far as the limits allow; one call always.
+    /// Starts waiting calls as far as the limits allow. At least one call may always run.
     fn begin(&mut self) {
         while self.running.is_empty() || (self.running.len() < CALLS_MAX && self.cost < BYTES_MAX) {
             let Some((id, asked)) = self.waiting.pop_front() else {
@@ -158,7 +161,7 @@ impl Batch {
         }
     }
 
-    /// Adds what else is done by now.
+    /// Groups `first` with the other responses that are ready.
     fn group(&mut self, first: Done) -> BatchCommandsResponse {
         let mut group = BatchCommandsResponse::default();
         let calls_max = (self.running.len() / GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);

@@ -1,7 +1,8 @@
 //! Requests that wait for a locked raw key.
 //!
-//! Waiters of one key are woken in the order in which they came. A request over many keys may meet a new lock each
-//! time it tries. So from the second lock on it has precedence: its region takes no new locks for a moment.
+//! The waiters on a key are woken in arrival order. A request for many keys may hit a new lock on
+//! every attempt. From its second lock on, it therefore gets precedence: its region briefly grants
+//! no new locks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,26 +18,28 @@ use crate::checks::{RegionError, Target};
 use crate::command::locking::Blocker;
 use crate::lock_waits::{LockWait, LockWaits, Turn};
 
-/// Time after which a waiter looks by itself whether the lock is gone.
+/// Interval at which a waiter polls the lock if it is not woken.
 const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A waiter is refused this long before its deadline: a later write would end as undetermined.
+/// A waiter is refused this long before its deadline, because a write proposed later would end as
+/// undetermined.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
 
-/// How long new locks give way to a request with precedence, and how often they look.
+/// Maximum time for which new locks yield to a request with precedence, and the polling interval
+/// meanwhile.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(250);
 const YIELD_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The blocked requests of a store.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// By the engine keys of locks and records.
+    /// The wait queues, keyed by the engine key of the lock or record.
     pub(super) waits: Arc<LockWaits>,
     /// The requests that have precedence in a region share one token.
     precedence: Mutex<BTreeMap<GroupId, Weak<()>>>,
 }
 
-/// One request, over all its attempts.
+/// The waiting state of one request across all its attempts.
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
     turn: Option<Turn>,
@@ -44,7 +47,7 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    /// Waits until an ordinary request is worth another attempt.
+    /// Waits until an ordinary request should be retried.
     pub(super) async fn wait(
         &mut self,
         calls: &Calls,
@@ -62,7 +65,7 @@ impl Waiter {
         self.wait_in_turn(calls, target, blocker, deadline).await
     }
 
-    /// The same without precedence, for a request that takes locks itself.
+    /// Like `wait`, but without precedence, for a request that acquires locks itself.
     pub(super) async fn wait_in_turn(
         &mut self,
         calls: &Calls,
@@ -107,7 +110,7 @@ impl Waiter {
 }
 
 impl Calls {
-    /// Waits, but not for long, while a request has precedence in the region.
+    /// Waits for a bounded time while a request has precedence in the region.
     pub(super) async fn give_way(&self, region: GroupId) {
         let platform = &self.shared.platform;
         let until = platform.now() + YIELD_TIME_MAX;

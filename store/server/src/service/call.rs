@@ -1,7 +1,8 @@
-//! A call on the wire: a request, what is done for it, and the response that answers it.
+//! The handling of one call, from its request message to its response message.
 //!
-//! Each request is decoded, planned, carried out and answered in one place, its [`Call::carry_out`]. If that
-//! fails, [`Calls::respond`] builds the response from the failure, as `error_fields` describes.
+//! Each request is decoded, planned, executed and answered in one place, its [`Call::carry_out`].
+//! If that fails, [`Calls::respond`] builds the response from the failure, as `error_fields`
+//! describes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -20,15 +21,16 @@ use crate::checks::Target;
 use crate::limits::{self, Refused};
 use crate::space::Space;
 
-/// A request as a message: where it goes, and how its response tells of a failure.
+/// A request message, with its routing context and a response type that can carry a failure.
 pub trait Message {
-    /// What answers it.
+    /// The response message.
     type Response: From<Told>;
 
-    /// Names the region, and how keys are meant.
+    /// Returns the request's context, which names the region and the API version of its keys.
     fn context(&self) -> Option<&Context>;
 
-    /// How the client sees bounds, also when its request is refused.
+    /// Returns the form in which the client sees region bounds. It is defined even for a refused
+    /// request.
     fn asker(&self) -> Asker {
         convert::space(self.context())
             .unwrap_or(Space::Plain)
@@ -38,13 +40,13 @@ pub trait Message {
 
 /// A request that the store serves.
 pub trait Call: Message + Guarded {
-    /// Whether it counts in the latencies and the slow log.
+    /// Whether the call is recorded in the latencies and the slow log.
     const IS_TIMED: bool = true;
 
-    /// Whether its latency counts as that of a read.
+    /// Whether the call's latency is recorded as that of a read.
     const IS_READ: bool = false;
 
-    /// Does what it asks for.
+    /// Executes the request.
     fn carry_out(
         self,
         calls: &Calls,
@@ -53,7 +55,7 @@ pub trait Call: Message + Guarded {
 }
 
 impl Calls {
-    /// Serves a call that came alone.
+    /// Serves a unary gRPC call.
     pub(crate) async fn serve<C: Call>(
         &self,
         mut request: Request<C>,
@@ -66,17 +68,17 @@ impl Calls {
         response.map(Response::new)
     }
 
-    /// Answers a call of which nothing is known but what it says.
+    /// Serves a call that has no gRPC metadata.
     ///
     /// # Errors
-    /// What the store cannot read at all.
+    /// Returns a status for a failure that the response cannot carry, such as unreadable data.
     pub async fn answer<C: Call>(&self, call: C) -> Result<C::Response, Status> {
-        // The context says how long the client waits, or nothing does.
+        // Without metadata, only the context can supply the client's timeout.
         let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
         self.respond(call, self.deadline(patience)).await
     }
 
-    /// Carries a call out. It is answered by what came of it or by why it was not carried out.
+    /// Authorizes and executes a call, and builds the response from its result or its failure.
     pub(super) async fn respond<C: Call>(
         &self,
         call: C,
@@ -122,12 +124,12 @@ impl Calls {
     }
 }
 
-/// The time that a request allows, by its context; 0 if it says nothing.
+/// Returns the timeout in a request's context in milliseconds, or 0 if it has none.
 pub(super) fn execution_ms(context: Option<&Context>) -> u64 {
     context.map_or(0, |context| context.max_execution_duration_ms)
 }
 
-/// Where a call goes, and until when.
+/// A call's target region, key space and deadline.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Destination {
     pub(super) target: Target,
@@ -150,7 +152,8 @@ impl Destination {
     }
 }
 
-/// Messages have no type in common, but fields.
+/// Implements `Message` for requests. A macro is needed because the messages share fields but no
+/// type.
 macro_rules! messages {
     ($($package:ident::$request:ident => $response:ident),* $(,)?) => {
         $(impl Message for $package::$request {
@@ -188,7 +191,7 @@ messages!(
     store::RawLockingRequest => RawLockingResponse,
 );
 
-/// Requests about the keys of transactions, which are routed by their encoding.
+/// Implements `Message` for requests on transactional keys, which are routed by their encoded form.
 macro_rules! routed_by_encoding {
     ($package:ident: $($request:ident => $response:ident),* $(,)?) => {
         $(impl Message for $package::$request {

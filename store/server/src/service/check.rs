@@ -1,4 +1,4 @@
-//! `tinykv.check.Check`.
+//! The `tinykv.check.Check` gRPC service.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::deadline::patience;
 use crate::check::{Checker, NotChecked};
 
-/// The service of a checker.
+/// Wraps a checker in its gRPC service.
 pub(crate) fn server(checker: Checker) -> CheckServer<Checker> {
     CheckServer::new(checker)
 }
@@ -54,7 +54,7 @@ impl Check for Checker {
         let time: Duration = patience(request.metadata(), 0);
         let request = request.into_inner();
         let sum = self.sum_here(GroupId(request.region_id), request.check_id);
-        let late = |_| Err("it has not got that far".to_owned());
+        let late = |_| Err("it has not computed its checksum yet".to_owned());
         let sum = tokio::time::timeout(time, sum).await.unwrap_or_else(late);
         let (sum, error) = parts(sum);
         Ok(Response::new(pb::ReplicaSumResponse { sum, error }))

@@ -1,5 +1,5 @@
-//! Between the messages on the wire and the values of the store. Pure: the simulated store answers
-//! by it, too.
+//! Conversions between wire messages and the store's types. They are pure, and the simulated store
+//! uses them too.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::checks::{RegionError, Target};
 use crate::limits::Refused;
 use crate::space::{self, Space};
 
-/// Where a request is meant to go. What the asker leaves out stays 0 and fits nothing.
+/// Extracts a request's target from its context. Missing fields become 0, which matches nothing.
 pub fn target(context: Option<&kvrpcpb::Context>) -> Target {
     let Some(context) = context else {
         return Target::default();
@@ -29,7 +29,7 @@ pub fn target(context: Option<&kvrpcpb::Context>) -> Target {
     }
 }
 
-/// Which key space a request is about.
+/// Returns the key space that a request's API version selects.
 pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
     const V1: i32 = kvrpcpb::ApiVersion::V1 as i32;
     const V1_TTL: i32 = kvrpcpb::ApiVersion::V1ttl as i32;
@@ -41,7 +41,7 @@ pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
     }
 }
 
-/// A timestamp as placement tells it.
+/// Converts a timestamp from placement's wire format.
 pub fn timestamp(told: pdpb::Timestamp) -> Timestamp {
     Timestamp::new(told.physical.unsigned_abs(), told.logical.unsigned_abs())
 }
@@ -61,7 +61,7 @@ pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
     }
 }
 
-/// A peer as an asker has to see it.
+/// Converts a peer to its wire format.
 pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
     let role = match peer.role {
         PeerRole::Voter => metapb::PeerRole::Voter,
@@ -77,7 +77,8 @@ pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
     }
 }
 
-/// A region as an asker has to see it; `None` if it is empty in that view.
+/// Converts a region to its wire format, with bounds in the form that the client sees. Returns
+/// `None` if the region is empty in that view.
 pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
     let bounds = space::bounds(region).seen_by(asker)?;
     Some(metapb::Region {
@@ -89,7 +90,7 @@ pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> 
     })
 }
 
-/// The message that tells a client what is wrong and what it needs to go on.
+/// Converts a region error to its wire format, with the details that the client needs to retry.
 pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
     let mut out = errorpb::Error::default();
     match error {
@@ -114,13 +115,13 @@ pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
             });
         }
         RegionError::StaleCommand => {
-            "the term of the request is over".clone_into(&mut out.message);
+            "the request's term is stale".clone_into(&mut out.message);
             out.stale_command = Some(errorpb::StaleCommand {});
         }
         RegionError::NotLeader { region, leader } => {
             out.message = match leader {
                 Some(leader) => format!("region {region} is led from store {}", leader.store),
-                None => format!("nobody is known here to lead region {region}"),
+                None => format!("this store knows no leader of region {region}"),
             };
             out.not_leader = Some(errorpb::NotLeader {
                 region_id: region.0,
@@ -128,7 +129,7 @@ pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
             });
         }
         RegionError::EpochNotMatch { regions } => {
-            "the region has changed since".clone_into(&mut out.message);
+            "the request's region epoch is stale".clone_into(&mut out.message);
             let seen = |region: &Arc<Region>| region_to_proto(region, asker);
             out.epoch_not_match = Some(errorpb::EpochNotMatch {
                 current_regions: regions.iter().filter_map(seen).collect(),
@@ -180,8 +181,8 @@ pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
     out
 }
 
-/// The text beside the region error, where a response has one: what users of a client must see that
-/// does not know the error's field.
+/// Returns the text for a response's error field, next to the region error. A client that does not
+/// know the region error's field shows this text to its user.
 pub fn text(error: &RegionError) -> String {
     match error {
         RegionError::Undetermined { reason } => undetermined_text(reason),
@@ -190,7 +191,8 @@ pub fn text(error: &RegionError) -> String {
     }
 }
 
-/// A refusal that no field stands for: for people alone.
+/// Builds a region error with only a human-readable message, for a refusal that has no field of its
+/// own.
 pub(crate) fn refusal_to_proto(sentence: String) -> errorpb::Error {
     errorpb::Error {
         message: sentence,
@@ -198,7 +200,7 @@ pub(crate) fn refusal_to_proto(sentence: String) -> errorpb::Error {
     }
 }
 
-/// What users of a client that does not know `undetermined_result` read.
+/// Returns the message for users of a client that does not know `undetermined_result`.
 pub(crate) fn undetermined_text(reason: &str) -> String {
     format!("undetermined, the write may or may not take effect: {reason}")
 }

@@ -1,27 +1,28 @@
-//! When the asker of a request stops waiting.
+//! Derives a request's timeout from the time its client waits.
 
 use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 
-/// How long a request may take whose asker does not say.
+/// Timeout for a request whose client specifies none.
 const TIME_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Longest time a request may take, whatever its asker says.
+/// Maximum timeout, regardless of what the client specifies.
 const TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Longest time that is kept for the answer to reach the client.
+/// Maximum time reserved for the response to reach the client.
 const MARGIN_MAX: Duration = Duration::from_millis(25);
 
-/// The same for a request that has only gRPC's timeout, as those of client-rust. That client retries after
-/// its timeout and reports the last error, so a late "undetermined" would end as a definite failure.
+/// Maximum time reserved for the response if a request has only gRPC's timeout, as those of
+/// client-rust do. That client retries after its timeout and reports the last error, so a late
+/// "undetermined" would end as a definite failure.
 const MARGIN_OF_TIMEOUT_MAX: Duration = Duration::from_millis(250);
 
-/// The header in which gRPC carries the time the asker waits.
+/// The gRPC header that carries the client's timeout.
 const HEADER: &str = "grpc-timeout";
 
-/// How long the asker waits, less what the answer needs to get there: an answer that says
-/// "undetermined" in time is better than silence.
+/// Returns the client's timeout minus a margin for the response to arrive, because a timely
+/// "undetermined" is better than no response.
 pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duration {
     let timeout = metadata
         .get(HEADER)
@@ -36,7 +37,7 @@ pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duratio
     time.min(TIME_MAX) - (time / 10).min(margin_max)
 }
 
-/// Up to eight digits and a unit, as the gRPC specification says.
+/// Parses a gRPC timeout: up to eight digits and a unit, as in the gRPC specification.
 fn parse(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit())

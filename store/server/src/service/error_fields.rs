@@ -1,8 +1,9 @@
 //! The fields in which each response carries a failure.
 //!
-//! TiKV's clients read different fields. client-rust looks at key errors first, and client-go at the region
-//! error. Both ignore some fields altogether, and would take the response for an empty result. So a failure
-//! stands in every field that one of them reads. The test below has the table.
+//! TiKV's clients read different fields: client-rust checks key errors first, and client-go the
+//! region error. Both ignore some fields altogether and would mistake the response for an empty
+//! result. A failure is therefore set in every field that one of them reads. The test below has the
+//! table.
 
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_proto::{backup, errorpb, store};
@@ -27,9 +28,10 @@ impl Told {
         pair.into_iter().collect()
     }
 
-    /// Returns the region error, and one for a refusal, too.
+    /// Returns the region error, creating one for a refusal that has none.
     ///
-    /// `raft_entry_too_large` is the only region error that both clients report at once. They retry others.
+    /// `raft_entry_too_large` is the only region error that both clients report immediately. They
+    /// retry all others.
     fn always_region_error(self) -> Option<errorpb::Error> {
         self.region_error.or_else(|| {
             Some(errorpb::Error {
@@ -40,7 +42,8 @@ impl Told {
         })
     }
 
-    /// Returns the region error of a transaction's call. A refusal has none, because client-go would retry it.
+    /// Returns the region error for a transactional call. A refusal has none, because client-go
+    /// would retry it.
     fn transactional_region_error(self) -> Option<errorpb::Error> {
         self.region_error
             .filter(|error| self.text.is_empty() || error.undetermined_result.is_some())

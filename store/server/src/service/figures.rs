@@ -1,4 +1,4 @@
-//! How often each call was made, and how it ended.
+//! Metrics for the number and outcomes of calls.
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
@@ -17,7 +17,7 @@ struct Labels {
     outcome: Ended,
 }
 
-/// What was called.
+/// The kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(super) enum Kind {
     /// Any call that only reads.
@@ -26,14 +26,14 @@ pub(super) enum Kind {
     Write,
 }
 
-/// How it ended.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub(super) enum Ended {
-    /// Carried out.
+    /// The call was executed.
     Ok,
-    /// Definitely not carried out.
+    /// The call was definitely not executed.
     DefinitelyNot,
-    /// Nobody knows.
+    /// The call may or may not have been executed.
     Undetermined,
 }
 

@@ -1,8 +1,8 @@
-//! What a request is to its region's traffic.
+//! Records requests in their region's traffic statistics.
 //!
-//! A batch of keys is as many requests as it names, because a split of the region divides it. A scan
-//! is one, from the lowest to the highest key it found; so are several in one call, which a split
-//! between them does not make cheaper for the asker.
+//! A batch counts as one request per key, because a region split divides it. A scan counts as one
+//! request, spanning the lowest to the highest key it found. Several scans in one call also count
+//! as one, because a split between them would not make the call cheaper for the client.
 
 use bytes::Bytes;
 use tinykv_keys::engine;
@@ -35,8 +35,8 @@ pub(super) fn on_batch_get(
     }
 }
 
-/// Pairs of one scan or of several, in any order. A scan that found nothing loads nobody and is not
-/// sampled.
+/// Records the pairs of one or several scans, in any order. An empty result causes no load and is
+/// not sampled.
 pub(super) fn on_scan(traffic: &Traffic, space: Space, found: &[(Bytes, Bytes)]) {
     traffic.on_read(1, found.len() as u64, bytes_of(found));
     if !traffic.is_watched() {
@@ -49,7 +49,7 @@ pub(super) fn on_scan(traffic: &Traffic, space: Space, found: &[(Bytes, Bytes)])
     }
 }
 
-/// A call that looked at all keys of some ranges and answered a figure.
+/// Records a call that read all keys of some ranges and returned an aggregate.
 pub(super) fn on_sum(traffic: &Traffic, space: Space, ranges: &[Range], keys: u64, bytes: u64) {
     traffic.on_read(1, keys, bytes);
     if traffic.is_watched() {
@@ -61,14 +61,14 @@ pub(super) fn on_sum(traffic: &Traffic, space: Space, ranges: &[Range], keys: u6
     }
 }
 
-/// Keys of transactions that were read.
+/// Samples the transactional keys that were read.
 pub(super) fn sample_versions<'a>(traffic: &Traffic, keys: impl Iterator<Item = &'a Bytes>) {
     if traffic.is_watched() {
         traffic.sample(keys.map(|key| Span::key(&engine::newest(key))));
     }
 }
 
-/// Keys a command writes; what it reads first does not count again.
+/// Returns the number of keys that a command writes. Reading them first does not count separately.
 pub(super) fn keys_written(operation: &Operation) -> u64 {
     let keys = match operation {
         Operation::AdvanceTime | Operation::RaiseSafePoint(_) | Operation::DropBodies(_) => 0,
@@ -93,7 +93,7 @@ pub(super) fn keys_written(operation: &Operation) -> u64 {
     keys as u64
 }
 
-/// The same, for a sample.
+/// Returns the key spans that a command writes, for sampling.
 pub(super) fn spans_written(operation: &Operation) -> Vec<Span> {
     match operation {
         Operation::DeleteRange { start, end } => vec![Span::range(start, end)],

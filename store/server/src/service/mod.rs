@@ -1,11 +1,12 @@
-//! The calls of clients.
+//! Serves client calls.
 //!
-//! [`Calls`] carries them out: reads in `read`, writes in `write`, and what both are for keys in `raw` and
-//! `percolator`; `timestamps` is about those of transactions. In front of that stands one implementation of
-//! `call::Call` for each request, from its fields to its response: TiKV's in `tikv_calls` and
-//! `percolator_calls`, ours in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, `batch` TiKV's
-//! stream of many calls. `check` is the service of a [`crate::check::Checker`]. `backup` moves regions to and
-//! from files.
+//! [`Calls`] executes them. `read` and `write` hold the common read and write paths, `raw` and
+//! `percolator` the operations on raw and transactional keys, and `timestamps` the handling of
+//! transaction timestamps. On top of that, each request has one implementation of `call::Call` that
+//! turns its fields into its response: TiKV's in `tikv_calls` and `percolator_calls`, TinyKV's own
+//! in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, and `batch`
+//! is TiKV's stream of many calls. `check` is the service of a [`crate::check::Checker`]. `backup`
+//! exports regions to files and restores them.
 
 mod access;
 mod backup;
@@ -66,24 +67,24 @@ use crate::timestamps::Timestamps;
 
 pub(crate) use convert::{epoch, peer_to_proto, region_to_proto};
 
-/// Carries out the calls of clients. Cheap to clone.
+/// Executes client calls. Cheap to clone.
 #[derive(Clone)]
 pub struct Calls {
     shared: Arc<Shared>,
-    /// The caller whose grants count; `None`: the store itself.
+    /// The caller whose grants apply, or `None` for the store itself.
     session: Option<Session>,
 }
 
 struct Shared {
     store: StoreId,
-    /// Its tasks go on when their asker is gone.
+    /// The platform. Tasks spawned on it continue after their client disconnects.
     platform: Arc<dyn Platform>,
     clock: Arc<PlacementClock>,
     admission: Admission,
-    /// Ends the streams of calls.
+    /// The signal that ends the streams of calls.
     stop: Stop,
     splitter: Arc<Splitter>,
-    /// The cluster version in force.
+    /// The state received from placement, including the cluster version in force.
     told: Arc<Reported>,
     commits: Arc<OpenCommits>,
     timestamps: Timestamps,
@@ -92,20 +93,20 @@ struct Shared {
     moments: backup::Moments,
     long_reads: Arc<LongReads>,
     figures: Figures,
-    /// The simulator has none.
+    /// The recorder of calls. It is not set in the simulator.
     activity: OnceLock<Arc<Activity>>,
     /// See [`Shares::message_bytes_max`].
     message_bytes_max: usize,
 }
 
-/// Why a call was not carried out.
+/// The reason a call failed.
 #[derive(Debug)]
 pub enum Failed {
-    /// Not here, or not now.
+    /// This store cannot serve the call at present.
     Region(RegionError),
-    /// Not at all.
+    /// The request is invalid, regardless of the store and the time.
     Refused(Refused),
-    /// The engine could not read; the operator has to look.
+    /// The engine failed to read. This needs an operator's attention.
     Broken(String),
 }
 
@@ -121,14 +122,14 @@ impl From<Refused> for Failed {
     }
 }
 
-/// How a failure is told where the response has a text beside the region error.
+/// A failure as it appears in a response: an optional region error and an error text.
 pub struct Told {
     region_error: Option<errorpb::Error>,
     text: String,
 }
 
 impl Failed {
-    /// A few words without a key, for logs and the timeline.
+    /// Returns a short description that contains no key, for logs and the timeline.
     fn summary(&self) -> &'static str {
         match self {
             Failed::Refused(_) => "a bad request",
@@ -150,11 +151,12 @@ impl Failed {
         }
     }
 
-    /// A response with a region error and, where users of older clients must see it, a text.
+    /// Converts the failure into a region error and, where users of older clients must see it, a
+    /// text.
     ///
-    /// An undetermined write sets both. Clients that know `undetermined_result` look at it;
-    /// others would take an error without a known field for one they may repeat, but show a text
-    /// to their user and repeat nothing.
+    /// An undetermined write sets both. Clients that know `undetermined_result` use that field.
+    /// Other clients would retry a region error without a known field, but they show a text to
+    /// their user instead of retrying.
     fn tell(self, asker: Asker) -> Result<Told, Status> {
         match self {
             Failed::Region(error) => Ok(Told {
@@ -174,8 +176,8 @@ impl Failed {
 }
 
 impl Calls {
-    /// Carries out calls on the replicas of a store, which reports as told here. `stop` ends streams of
-    /// calls, which would otherwise be open as long as their clients wish.
+    /// Creates the call handler for a store, sharing state with `reporting`. `stop` ends streams of
+    /// calls, which would otherwise stay open as long as their clients wish.
     pub fn new(
         platform: Arc<dyn Platform>,
         reporting: &Reporting,
@@ -205,12 +207,12 @@ impl Calls {
         }
     }
 
-    /// Has all calls recorded from now on.
+    /// Starts recording all calls in `activity`.
     pub(crate) fn record_in(&self, activity: Activity) -> Arc<Activity> {
         Arc::clone(self.shared.activity.get_or_init(|| Arc::new(activity)))
     }
 
-    /// The gRPC services.
+    /// Returns the gRPC services.
     pub fn routes(&self) -> tonic::service::Routes {
         let mut routes = tonic::service::Routes::builder();
         routes.add_service(tikv::server(self.clone()));
@@ -218,7 +220,7 @@ impl Calls {
         routes.routes()
     }
 
-    /// Adds the calls' figures to a registry.
+    /// Registers the call metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.shared.figures.register(registry);
         if let Some(activity) = self.shared.activity.get() {
@@ -226,7 +228,7 @@ impl Calls {
         }
     }
 
-    /// Counts a call by how it ended.
+    /// Counts a call by its outcome.
     fn count<T>(&self, kind: Kind, outcome: &Result<T, Failed>) {
         let ended = match outcome {
             Ok(_) => Ended::Ok,
@@ -236,17 +238,18 @@ impl Calls {
         self.shared.figures.count(kind, ended);
     }
 
-    /// What an asker is told about a refusal of the replica.
+    /// Converts a replica's refusal into a region error.
     fn refused(&self, refusal: Refusal, target: &Target) -> RegionError {
         self.sure(outcome::refused(refusal, target))
     }
 
-    /// The same error without a hint at a leader that is cut off from here, and maybe dead.
+    /// Removes an error's leader hint if that leader is unreachable from here, and so possibly
+    /// dead.
     fn sure(&self, error: RegionError) -> RegionError {
         without_dead_leader(error, |store| self.shared.platform.is_connected(store))
     }
 
-    /// The moment, on the monotonic clock, at which the asker stops waiting.
+    /// Returns the monotonic time at which the client stops waiting.
     fn deadline(&self, patience: Duration) -> Duration {
         self.shared.platform.now() + patience
     }

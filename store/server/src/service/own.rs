@@ -1,4 +1,4 @@
-//! `tinykv.store.Store` over gRPC: what TiKV's protocol cannot say.
+//! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
 
 use tinykv_node::server::DECODE_BYTES_MAX;
 use tinykv_proto::store as pb;

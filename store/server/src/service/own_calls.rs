@@ -1,4 +1,4 @@
-//! Our own calls on raw keys, each from its request to its response.
+//! The handlers of TinyKV's own calls on raw keys.
 
 use std::time::Duration;
 

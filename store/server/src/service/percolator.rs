@@ -1,4 +1,4 @@
-//! Transactions over all regions: what a request for one region does.
+//! The per-region operations of cross-region Percolator transactions.
 
 use std::sync::Arc;
 
@@ -25,15 +25,15 @@ use crate::space::{self, Space};
 use crate::value::PlacementTime;
 use crate::versions::{KeyRange, Shown};
 
-/// Keys that one log entry decides about where a request may name any number. Each of them is looked up when
-/// the entry is applied.
+/// Maximum number of keys per log entry, for requests that may name any number. Each key is looked
+/// up when the entry is applied.
 pub(super) const KEYS_MAX: usize = 1024;
 
-/// The outcome of a command, or why it changed nothing.
+/// The outcome of a command, or the reasons it was rejected without effect.
 pub(super) type Outcome = Result<Answer, Vec<Refusal>>;
 
 impl Calls {
-    /// What one key shows.
+    /// Reads one key at the reader's timestamp.
     pub(super) async fn see(
         &self,
         to: &Destination,
@@ -44,7 +44,7 @@ impl Calls {
         Ok(shown.pop().map_or(Shown::Nothing, |(_, shown)| shown))
     }
 
-    /// What each of some keys shows.
+    /// Reads several keys at the reader's timestamp.
     pub(super) async fn see_all(
         &self,
         to: &Destination,
@@ -81,7 +81,7 @@ impl Calls {
         .await
     }
 
-    /// What the keys of a range show, as far as the region goes.
+    /// Reads the keys of a range at the reader's timestamp, clamped to the region.
     pub(super) async fn see_range(
         &self,
         to: &Destination,
@@ -107,7 +107,8 @@ impl Calls {
         .await
     }
 
-    /// Some of the locks of a range, as far as the region goes, and where the range goes on.
+    /// Returns up to `locks_max` matching locks in a range, clamped to the region, and the key to
+    /// resume from.
     pub(super) async fn locks(
         &self,
         to: &Destination,
@@ -127,7 +128,7 @@ impl Calls {
         .await
     }
 
-    /// The locks on some keys.
+    /// Returns the locks on the given keys.
     pub(super) async fn locks_on(
         &self,
         to: &Destination,
@@ -149,7 +150,8 @@ impl Calls {
         .await
     }
 
-    /// Removes the keys of a range, as far as the region goes. Returns where the range goes on; empty: nowhere.
+    /// Removes the keys of a range, clamped to the region. Returns the key to resume from, which is
+    /// empty if the range is complete.
     pub(super) async fn destroy(&self, to: &Destination, range: KeyRange) -> Result<Bytes, Failed> {
         self.check_cluster_version()?;
         let operation = Operation::Destroy {
@@ -164,7 +166,7 @@ impl Calls {
         }
     }
 
-    /// Has a command applied.
+    /// Proposes a command and returns its outcome.
     pub(super) async fn percolate(
         &self,
         to: &Destination,
@@ -185,15 +187,16 @@ impl Calls {
         Ok(outcome)
     }
 
-    /// Locks the keys of a transaction. If its client leaves the commit timestamp to the store, that is chosen
-    /// here.
+    /// Prewrites a transaction's keys. Chooses the commit timestamp if the client leaves that to
+    /// the store.
     pub(super) async fn prewrite(
         &self,
         to: &Destination,
         prewrite: Prewrite,
     ) -> Result<Outcome, Failed> {
         if prewrite.tells_values() {
-            // A refusal tells its client what stands there, as an answer tells a reader.
+            // A refusal reveals the keys' state to the client, so wait for open commits as a reader
+            // does.
             let keys = prewrite.mutations.iter().map(|it| it.key.clone());
             let keys = Wanted::Keys(keys.collect());
             self.await_commits(to, prewrite.start, &keys).await?;
@@ -220,7 +223,8 @@ impl Calls {
         }
     }
 
-    /// The outcome of a command that often has nothing to change: it is answered from a read then.
+    /// Executes a command that often changes nothing. In that case it is answered from a read,
+    /// without a proposal.
     pub(super) async fn ask(&self, to: &Destination, command: Command) -> Result<Outcome, Failed> {
         self.check_command(to, &command).await?;
         let keys: Vec<Bytes> = command.keys().cloned().collect();
@@ -239,8 +243,8 @@ impl Calls {
         }
     }
 
-    /// Has a command that decides about each key by itself applied in several log entries. Returns the first
-    /// refusal.
+    /// Applies a command that treats each key independently, split over several log entries.
+    /// Returns the first refusal.
     pub(super) async fn percolate_in_parts(
         &self,
         to: &Destination,
@@ -255,7 +259,7 @@ impl Calls {
         Ok(None)
     }
 
-    /// Refuses what the stores of an older release could not read.
+    /// Refuses Percolator commands while stores of an older release may be unable to decode them.
     pub(super) fn check_cluster_version(&self) -> Result<(), Refused> {
         let (needed, in_force) = (
             Operation::PERCOLATOR_FROM,
@@ -267,11 +271,12 @@ impl Calls {
         }
     }
 
-    /// What can be said of a command before it is proposed.
+    /// Validates a command's cluster version, keys and timestamps before it is proposed.
     async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
         self.check_cluster_version()?;
         check_keys(to.space, command.keys())?;
-        // If the latest was given out, the others are not from the future either.
+        // Checking the latest timestamp is enough: if placement allocated it, the others are not
+        // from the future either.
         let drawn = command.drawn().into_iter().filter(|it| it.is_point()).max();
         let drawn = drawn.unwrap_or_default();
         let computed = command.computed().previous();
@@ -284,7 +289,7 @@ impl Calls {
     }
 }
 
-/// What became of a command.
+/// Extracts a command's outcome from its reply.
 fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
     match written? {
         Reply::Percolated(outcome) => Ok(outcome),
@@ -293,7 +298,7 @@ fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
     }
 }
 
-/// Replaces an unknown outcome by an error after which clients send the command again.
+/// Replaces an undetermined outcome with an error that makes clients resend the command.
 ///
 /// A client that runs out of attempts reports a definite failure, so the command must not be one that commits
 /// its client's transaction.
@@ -306,14 +311,15 @@ fn ask_for_retry(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
     }
 }
 
-/// Refuses keys that are too long, or lack the prefix that they need.
+/// Refuses keys that are too long or lack a required keyspace prefix.
 pub(super) fn check_keys<'a>(
     space: Space,
     keys: impl IntoIterator<Item = &'a Bytes>,
 ) -> Result<(), Refused> {
     keys.into_iter()
         .try_for_each(|key| match (space, &key[..]) {
-            // It may be one with a keyspace: all transactional keys stand together.
+            // The key may have a keyspace prefix in either API version, because all transactional
+            // keys share one space.
             (_, [b'x', _, _, _, key @ ..]) if !key.is_empty() => limits::check_key(key),
             (Space::Plain, key) => limits::check_key(key),
             (Space::Keyspace, _) => Err(Refused::TransactionPrefix),
@@ -331,7 +337,7 @@ fn inside_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError
     }
 }
 
-/// What a read is to the region's traffic.
+/// Records a read in the region's traffic statistics.
 fn count(traffic: &Traffic, requests: usize, shown: &[(Bytes, Shown)]) {
     let bytes = shown.iter().map(|(key, shown)| match shown {
         Shown::Value(value, _) => key.len() + value.len(),

@@ -1,6 +1,6 @@
-//! TiKV's transactional calls, each from its request to its response.
+//! The handlers of TiKV's transactional calls.
 //!
-//! What a request asks for that is not served refuses it as a whole.
+//! A request that uses an unsupported feature is refused as a whole.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -99,7 +99,8 @@ impl Call for pb::PrewriteRequest {
         let is_pessimistic = prewrite.for_update != Timestamp::ZERO;
         let mut response = pb::PrewriteResponse::default();
         match calls.prewrite(&to, prewrite).await? {
-            // Clients can't bear a timestamp that they did not ask for, nor two of them.
+            // Return only the timestamp that was requested: clients fail on an unexpected one, or
+            // on two.
             Ok(Answer::Committed(commit)) if is_one_phase => response.one_pc_commit_ts = commit.0,
             Ok(Answer::Committed(commit)) if is_async => response.min_commit_ts = commit.0,
             Ok(Answer::Prewritten { min_commit }) if is_async => {
@@ -112,7 +113,8 @@ impl Call for pb::PrewriteRequest {
                     .map(|refusal| error(refusal, start, &primary));
                 response.errors = errors.collect();
                 if is_pessimistic {
-                    // It has waited for its locks: what still stands in its way is to go, however young.
+                    // A pessimistic transaction has already waited for its locks, so any remaining
+                    // lock should be resolved regardless of its age.
                     let locks = response
                         .errors
                         .iter_mut()
@@ -265,7 +267,7 @@ impl Call for pb::ScanLockRequest {
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
         let version = Timestamp(self.max_version);
-        // Whoever says that there is no older lock has to be right.
+        // Wait for open commits, so that a response without older locks is reliable.
         let wanted = Wanted::Range(range.clone());
         calls.await_commits(&to, version, &wanted).await?;
         let began = move |lock: &Lock| lock.start <= version;
@@ -362,7 +364,7 @@ fn reader(context: Option<&pb::Context>, version: u64, is_single: bool) -> Resul
     let context = context.unwrap_or(&default);
     if context.isolation_level != pb::IsolationLevel::Si as i32 {
         return Err(Refused::NotServed(
-            "isolation levels but snapshot isolation",
+            "isolation levels other than snapshot isolation",
         ));
     }
     Ok(Reader {
@@ -373,7 +375,7 @@ fn reader(context: Option<&pb::Context>, version: u64, is_single: bool) -> Resul
     })
 }
 
-/// What a request to lock keys means.
+/// Converts a prewrite request into a command.
 fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
     if request.mutations.len() > limits::LOCKS_MAX {
         return Err(Refused::TooManyLocks(request.mutations.len()));
@@ -429,8 +431,9 @@ fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
     })
 }
 
-/// Whether these are all keys of the transaction, as far as its client says. Some clients say so of each part,
-/// and also when a region was split and they send the same again in two parts.
+/// Returns whether the request contains all keys of the transaction, judging by its primary and
+/// secondaries. Some clients request a one-phase commit for every part, and also when they resend a
+/// request in two parts after a region split.
 fn is_whole(request: &pb::PrewriteRequest) -> bool {
     if request.secondaries.is_empty() {
         return request
@@ -443,7 +446,7 @@ fn is_whole(request: &pb::PrewriteRequest) -> bool {
     named.all(|key| keys.contains(key))
 }
 
-/// Fills in one of the three shapes that clients know.
+/// Fills in the response in one of the three forms that clients understand.
 fn tell(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatusResponse) {
     let action = match status {
         Status::Open { lock, is_pushed } => {

@@ -1,5 +1,6 @@
-//! How clients are told why a key was refused. They act on the fields; what stands in `retryable` and `abort`
-//! they show to their users, and some of them search it for known words.
+//! Converts transactional refusals into key errors for clients. Clients act on the typed fields.
+//! They show the text in `retryable` and `abort` to their users, and some search it for known
+//! words.
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
@@ -10,7 +11,7 @@ use tinykv_transaction::record::{Change, Intent, Lock};
 
 use crate::lock_waits::LockWait;
 
-/// A refusal, told to the transaction that began at `start`.
+/// Converts a refusal into a key error for the transaction that began at `start`.
 pub(super) fn error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb::KeyError {
     let mut error = pb::KeyError::default();
     let start_ts = start.0;
@@ -90,7 +91,7 @@ pub(super) fn error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb:
     error
 }
 
-/// Transactions wait for each other, and the first one of them has to give up.
+/// Builds the error for a deadlock cycle, whose first transaction must abort.
 pub(super) fn deadlock(waits: &[LockWait]) -> pb::KeyError {
     let first = waits.first();
     let wait_chain = waits.iter().map(|wait| pb::WaitForEntry {
@@ -108,7 +109,7 @@ pub(super) fn deadlock(waits: &[LockWait]) -> pb::KeyError {
     }
 }
 
-/// Another transaction has the key.
+/// Builds the error for a key that another transaction has locked.
 pub(super) fn locked(key: &Bytes, lock: &Lock) -> pb::KeyError {
     pb::KeyError {
         locked: Some(Box::new(lock_info(key, lock))),

@@ -1,5 +1,5 @@
-//! Pessimistic transactions: they lock keys before they say what they do with them, and wait for the locks of
-//! others.
+//! Pessimistic transactions, which lock keys before writing them and wait for the locks of other
+//! transactions.
 
 use std::time::Duration;
 
@@ -19,29 +19,30 @@ use crate::limits::{self, Refused};
 use crate::lock_waits::{LockWait, Turn};
 use crate::versions::{KeyRange, Shown};
 
-/// Longest wait for a locked key, as in TiKV. Clients remove the lock of a dead transaction only after the store
-/// has answered, and ask again if they want to wait longer.
+/// Maximum wait for a locked key, as in TiKV. Clients resolve the lock of a dead transaction only
+/// after the store has responded, and retry if they want to wait longer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Less is not worth waiting.
+/// Minimum remaining time that is worth waiting for.
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
-/// A waiter is answered so long before its client gives up.
+/// A waiter gets its response this long before its client's deadline.
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 
-/// Time after which a waiter looks by itself whether the key is free.
+/// Interval at which a waiter retries the key if it is not woken.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What became of a request to reserve keys.
+/// The outcome of a pessimistic lock request.
 enum Reservation {
-    /// The region has decided.
+    /// The region granted or refused the locks.
     Decided(Outcome),
-    /// The transaction waits for one that waits for it, and so on: these.
+    /// The transaction is deadlocked in this cycle of waits.
     Deadlock(Vec<LockWait>),
 }
 
 impl Calls {
-    /// Reserves keys for a transaction. If another one has a key, waits for it, but not for longer than this.
+    /// Acquires pessimistic locks for a transaction, waiting up to `patience` for keys that another
+    /// transaction holds.
     async fn lock_keys(
         &self,
         to: &Destination,
@@ -51,7 +52,7 @@ impl Calls {
         let platform = &self.shared.platform;
         let until = (platform.now() + patience).min(to.deadline.saturating_sub(ANSWER_TIME));
         let keys = lock.keys.iter().map(|(key, _)| key.clone()).collect();
-        // Its answer tells what the keys have, as that to a reader does.
+        // The response reveals the keys' values, so wait for open commits as a reader does.
         self.await_commits(to, lock.for_update, &Wanted::Keys(keys))
             .await?;
         let mut turn: Option<Turn> = None;
@@ -99,7 +100,8 @@ impl Calls {
         }
     }
 
-    /// The newest values of keys that a transaction has reserved, so that nobody can replace them.
+    /// Returns the newest values of keys that a transaction has locked, which therefore cannot
+    /// change.
     async fn reserved_values(
         &self,
         to: &Destination,
@@ -110,7 +112,7 @@ impl Calls {
         for ((key, _), version) in lock.keys.iter().zip(newest) {
             values.push(match version.map(|version| version.change) {
                 Some(Change::Put(Value::Inline(value))) => Some(value),
-                // It stands elsewhere.
+                // A long value is stored separately and needs its own read.
                 Some(Change::Put(Value::Body { .. })) => {
                     let reader = Reader {
                         version: lock.for_update,
@@ -171,7 +173,8 @@ impl Call for pb::PessimisticLockRequest {
                 result.set_type(pb::PessimisticLockKeyResultType::LockResultFailed);
             }
         }
-        // Clients that do not ask for it can't bear it, and the others want nothing else.
+        // Only force-lock clients get `results`: others fail on that field, and these expect
+        // nothing else.
         if is_forced {
             response.results.push(result);
             response.values.clear();
@@ -215,7 +218,7 @@ impl Call for pb::PessimisticRollbackRequest {
     }
 }
 
-/// What a request to reserve keys means.
+/// Converts a pessimistic lock request into a command.
 fn lock_keys(request: &pb::PessimisticLockRequest) -> Result<LockKeys, Refused> {
     if request.mutations.len() > limits::LOCKS_MAX {
         return Err(Refused::TooManyLocks(request.mutations.len()));
@@ -239,7 +242,7 @@ fn lock_keys(request: &pb::PessimisticLockRequest) -> Result<LockKeys, Refused> 
     })
 }
 
-/// Whether a key has a value, which is not wanted itself.
+/// Returns an empty placeholder if the key has a value, for requests that only check existence.
 fn exists(version: Option<Version>) -> Option<Bytes> {
     match version?.change {
         Change::Put(_) => Some(Bytes::new()),

@@ -1,4 +1,4 @@
-//! Reads and writes of raw keys in one region, whichever call asks for them.
+//! Reads and writes of raw keys in one region, shared by all raw calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +20,18 @@ use crate::raw::read::{Counted, Order, Scan, Scanned, Values};
 use crate::space::Space;
 use crate::value::{PlacementTime, StoredValue};
 
-/// A scan as a client asks for it.
+/// The parameters of a client's scan request.
 #[derive(Clone, Debug)]
 pub(super) struct Scanning {
-    /// In reverse the upper bound, exclusive.
+    /// The start of the scan. In a reverse scan, this is the exclusive upper bound.
     pub(super) start: Bytes,
-    /// In reverse the lower bound, inclusive.
+    /// The end of the scan. In a reverse scan, this is the inclusive lower bound.
     pub(super) end: Bytes,
     pub(super) order: Order,
     pub(super) keys_max: usize,
     pub(super) values: Values,
     pub(super) bytes_max: Option<usize>,
-    /// Whether the client wants to know how long each key lives.
+    /// Whether to return each key's time to live.
     pub(super) with_ttls: bool,
 }
 
@@ -170,7 +170,7 @@ impl Calls {
         .await
     }
 
-    /// Carries out a write, with placement's time if it needs that. Waits for locked keys.
+    /// Executes a write, attaching the placement time if needed and waiting for locked keys.
     pub(super) async fn change(
         &self,
         to: &Destination,
@@ -203,7 +203,7 @@ impl Calls {
         }
     }
 
-    /// The time that the command of an operation carries.
+    /// Returns the time to attach to an operation's command.
     pub(super) fn time_for(&self, operation: &Operation) -> Result<PlacementTime, Failed> {
         match needs_time(operation) {
             NeedsTime::Never => Ok(PlacementTime(0)),
@@ -216,7 +216,8 @@ impl Calls {
     }
 }
 
-/// How long a value lives from the moment it was read, in milliseconds, at least 1. `None`: for ever.
+/// Returns a value's remaining time to live when it was read, in milliseconds (at least 1), or
+/// `None` if it never expires.
 pub(super) fn time_left((value, now): (StoredValue, PlacementTime)) -> Result<Option<u64>, Failed> {
     match (value.expires_at, now) {
         (None, _) => Ok(None),
@@ -225,7 +226,8 @@ pub(super) fn time_left((value, now): (StoredValue, PlacementTime)) -> Result<Op
     }
 }
 
-/// In reverse the start is the upper bound, exclusive, and the end the lower one, inclusive.
+/// Converts scan bounds to a range. In a reverse scan, `start` is the exclusive upper bound and
+/// `end` the inclusive lower bound.
 fn range(start: &Bytes, end: &Bytes, order: Order) -> Range {
     let (lower, upper) = match order {
         Order::Forward => (start, end),
@@ -256,14 +258,14 @@ pub(super) fn time_unknown() -> Failed {
     })
 }
 
-/// Whether a command carries placement's time.
+/// Whether a command needs the placement time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NeedsTime {
-    /// Nothing in it depends on time.
+    /// The command does not depend on time.
     Never,
-    /// A value it reads may have expired.
+    /// The command reads a value that may have expired.
     IfKnown,
-    /// It stores a value that will expire.
+    /// The command stores a value with an expiry.
     Always,
 }
 

@@ -1,4 +1,5 @@
-//! Transactions on raw keys of any regions: the call that begins one, and the call for its steps.
+//! Cross-region transactions on raw keys: the call that starts one, and the call that executes its
+//! locking commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,7 @@ impl Call for pb::RawLockingRequest {
             _ => return Err(Refused::Malformed(CommandError::Operation(0)).into()),
         };
         let keys = command.keys();
-        // A step that copies has two keys.
+        // A copy step has two keys.
         if keys.len() > 2 * TRANSACTION_STEPS_MAX {
             return Err(Refused::TooManySteps(keys.len()).into());
         }
@@ -103,7 +104,8 @@ impl Calls {
             own: Some(self.clone()),
             deadline: to.deadline,
         };
-        // A task of its own releases the locks, also when the client is gone.
+        // Run the coordinator in a separate task, so that it releases the locks even if the client
+        // disconnects.
         let (tell, outcome) = oneshot::channel();
         let task = coordinator::run(participants, transaction, now, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
@@ -122,7 +124,7 @@ impl Calls {
         }
     }
 
-    /// Carries a command out if this store leads the region of its first key.
+    /// Executes a command if this store leads the region of its first key.
     pub(crate) async fn locking_here(
         &self,
         command: &Locking,
@@ -138,7 +140,7 @@ impl Calls {
         Some(self.locking(&to, command.clone()).await)
     }
 
-    /// Carries a command out, and wakes the requests that wait for what it has released.
+    /// Executes a command, and wakes the requests that wait for the locks it released.
     async fn locking(&self, to: &Destination, command: Locking) -> Result<Answer, Failed> {
         let operation = Operation::Locking(command.clone());
         let Reply::Locking(answer) = self.change(to, operation).await? else {

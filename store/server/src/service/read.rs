@@ -1,4 +1,5 @@
-//! Reads: in the lease without asking anybody, otherwise after a confirmed index.
+//! The read path: reads are served locally under the leader's lease, or otherwise after a confirmed
+//! read index.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -21,33 +22,34 @@ use crate::raw::read::{Depth, Unanswered, View};
 use crate::raw_locks::published;
 use crate::value::PlacementTime;
 
-/// How often a read moves the region's time before it gives up. Once is enough unless values
-/// expire while it works.
+/// Maximum number of times a read advances the region's time before it gives up. Once is enough
+/// unless more values expire meanwhile.
 const TIME_MOVES_MAX: usize = 3;
 
-/// Most regions an asker with an outdated epoch is told of.
+/// Maximum number of regions returned to a client with a stale epoch.
 const SHOWN_REGIONS_MAX: usize = 64;
 
-/// Where a read looks first.
+/// The way a read is first attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum First {
-    /// In memory, on the asker's own thread; on disk only if that is not enough.
+    /// From memory on the calling thread, falling back to disk if necessary.
     Memory,
-    /// On a thread that may wait for the disk.
+    /// On a thread that may block on disk I/O.
     Disk,
 }
 
-/// A snapshot and the region it may be read for.
+/// A snapshot, and the region for which it may be read.
 struct Granted {
     snapshot: Snapshot,
     region: Arc<Region>,
-    /// The latest lock on a raw key whose coordinator may have heard of it before the snapshot was taken.
+    /// The serial of the latest raw lock that may have been acknowledged to its coordinator before
+    /// the snapshot was taken.
     locked: Serial,
 }
 
 impl Calls {
-    /// Reads a region as its leader. `inside` says whether what will be read lies in the region,
-    /// `work` reads, `count` tells the region's traffic what was served.
+    /// Reads a region as its leader. `inside` checks that the keys are in the region, `work`
+    /// performs the read, and `count` records the result in the region's traffic.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         target: &Target,
@@ -78,7 +80,8 @@ impl Calls {
             let patience = deadline.saturating_sub(self.shared.platform.now());
             let room = self.shared.admission.admit_read(patience).await?;
             let entry = self.check_here(target)?;
-            // Before the snapshot, which may have a lock that is cleared a moment later.
+            // Read this before taking the snapshot, which may contain a lock that is cleared a
+            // moment later.
             let cleared = published(&entry).cleared;
             let granted = self.grant(&entry, target, deadline, &inside).await?;
             let now = self.time();
@@ -94,7 +97,7 @@ impl Calls {
                 })
             };
             let answer = self.look(first, look).await;
-            // Moving the time is a write, which needs room of its own.
+            // Release the memory first, because advancing the time is a write that needs its own.
             drop(room);
             match answer {
                 Err(Unanswered::TimeBehind(now)) => {
@@ -123,7 +126,7 @@ impl Calls {
         }))
     }
 
-    /// Leave to read, with the snapshot.
+    /// Confirms leadership by lease or read index, and returns a snapshot that may be read.
     async fn grant(
         &self,
         entry: &RegionEntry,
@@ -149,7 +152,7 @@ impl Calls {
             Outcome::DefinitelyNot(refusal) => {
                 return Err(Failed::Region(self.refused(refusal, target)));
             }
-            // Nothing is unknown about a read that was not served: it may be asked again.
+            // A read has no effects, so the client can simply retry it.
             Outcome::Undetermined(_) => {
                 return Err(Failed::Region(RegionError::NotLeader {
                     region: target.region,
@@ -158,8 +161,8 @@ impl Calls {
             }
         }
         let snapshot = self.shared.platform.lsm().snapshot();
-        // The region as published after the snapshot was taken: had a split, a merge or the end
-        // of the peer changed the data in it, it would show here.
+        // Check the region as published after the snapshot was taken. Any split, merge or peer
+        // removal that changed the snapshot's data is visible here.
         let current = self.shared.platform.directory().group(target.region);
         let current = current.as_deref().filter(|it| std::ptr::eq(*it, entry));
         let region = match current.and_then(here) {
@@ -181,8 +184,8 @@ impl Calls {
         })
     }
 
-    /// The fast path. What is wrong with the request, if it is not in the lease, the slow path
-    /// finds out.
+    /// The fast path: takes a snapshot under the lease. Returns `None` if the lease does not cover
+    /// the request, leaving the diagnosis to the slow path.
     fn grant_in_lease(
         &self,
         entry: &RegionEntry,
@@ -226,7 +229,7 @@ impl Calls {
         }
     }
 
-    /// Moves the region's time up, so that what has expired is gone for every later reader.
+    /// Advances the region's time, so that every later reader also sees expired values as absent.
     async fn move_time(
         &self,
         target: &Target,
@@ -238,7 +241,7 @@ impl Calls {
             .map(|_| ())
     }
 
-    /// The address of a region for the store's own calls, if it is led here.
+    /// Returns a region's target for the store's own calls, if this store leads it.
     pub(super) fn target_if_led(&self, entry: &RegionEntry) -> Option<Target> {
         let view = entry.view();
         let region = &view.state.as_ref().filter(|_| view.leads)?.region;
@@ -251,7 +254,8 @@ impl Calls {
         })
     }
 
-    /// Whether this store may be the one to ask; the region, if so.
+    /// Checks that a request is addressed to the leader on this store, and returns the region's
+    /// entry.
     pub(super) fn check_here(&self, target: &Target) -> Result<Arc<RegionEntry>, RegionError> {
         let entry = self.shared.platform.directory().group(target.region);
         let here = entry.as_deref().and_then(here);
@@ -265,9 +269,9 @@ impl Calls {
         }
     }
 
-    /// The regions that now stand where the asker's was: the region it named and, if that was
-    /// split since, those cut off from it. Each split raises the version by the number of parts
-    /// it cuts off, and they follow to the right.
+    /// Builds the error for a stale epoch. It lists the requested region and, if that was split
+    /// since, the regions split off from it. Each split raises the version by the number of new
+    /// regions, which follow to the right.
     pub(super) fn epoch_not_match(&self, target: &Target, region: &Arc<Region>) -> RegionError {
         let behind = region.epoch.version.saturating_sub(target.epoch.version);
         let cut_off = usize::try_from(behind).unwrap_or(usize::MAX);
@@ -290,7 +294,7 @@ impl Calls {
     }
 }
 
-/// The request as the node wants to know it.
+/// Converts a request's target into the node's form.
 pub(super) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::handle::Target {
     tinykv_node::handle::Target {
         group: target.region,
@@ -301,7 +305,7 @@ pub(super) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::han
     }
 }
 
-/// What the store knows of a region; `None` while its peer waits for its first data.
+/// Returns the store's view of a region, or `None` while its peer is waiting for its first data.
 fn here(entry: &RegionEntry) -> Option<Here> {
     let view = entry.view();
     Some(Here {

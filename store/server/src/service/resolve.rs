@@ -1,13 +1,14 @@
-//! The end of transactions whose clients have died.
+//! Resolves transactions whose clients have crashed.
 //!
-//! Whoever meets a lock asks the primary key of its transaction what became of it, and has that carried out. Two
-//! things a store does not leave to clients:
+//! A client that finds a lock checks the transaction's status at its primary key, and resolves the
+//! lock accordingly. The store handles two cases itself:
 //!
-//! * An asynchronous commit is decided by all its locks together, and not by its primary. When its life is over,
-//!   the store that has the primary looks at the others, wherever they are, and decides.
-//! * "It was rolled back" is not believed of pessimistic transactions: a client may have been told so about a lock
-//!   that had merely expired, while the transaction went on and was committed.
-//!   A caller that may not write the keys is not believed at all.
+//! * An asynchronous commit is decided by all its locks together, not by its primary. Once it has
+//!   expired, the store that has the primary checks the other locks, wherever they are, and
+//!   decides.
+//! * A client's claim that a pessimistic transaction was rolled back is verified, because it may be
+//!   based on a lock that had merely expired while the transaction continued and committed. Every
+//!   claim from a caller that may not write the keys is verified too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,27 +33,27 @@ use crate::platform::{RegionAnswer, RegionCall};
 use crate::space::Space;
 use crate::versions::KeyRange;
 
-/// How long a missing primary lock may be on its way, whatever a mere reader says: the shortest life that TiKV's
-/// clients give a lock.
+/// Time for which a missing primary lock is assumed to be in flight, regardless of what a read-only
+/// caller requests. It is the shortest time to live that TiKV's clients give a lock.
 const MISSING_PRIMARY_MS: u64 = 3_000;
 
-/// Keys that are asked at the same time.
+/// Maximum number of secondary keys checked concurrently.
 const KEYS_AT_ONCE: usize = 16;
 
-/// How long the keys of a transaction may take that was decided.
+/// Timeout for resolving the keys of a decided transaction.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What the secondary keys of an asynchronous commit say together.
+/// The combined verdict of an asynchronous commit's secondary keys.
 enum Verdict {
-    /// It is, or has to be, committed at this time.
+    /// The transaction is, or must be, committed at this timestamp.
     Commit(Timestamp),
-    /// One of its locks is missing: it can't be committed any more.
+    /// One of the locks is missing, so the transaction can no longer commit.
     RollBack,
-    /// Its client went on as with an ordinary commit, which the primary decides.
+    /// The client fell back to an ordinary commit, which the primary key decides.
     Primary,
 }
 
-/// What became of a transaction, by its primary key.
+/// A transaction's status according to its primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Over(Option<Timestamp>),
@@ -60,7 +61,7 @@ enum Fate {
 }
 
 impl Calls {
-    /// What became of a transaction, as its primary key says. An asynchronous commit whose life is over is decided
+    /// Returns a transaction's status at its primary key. An expired asynchronous commit is decided
     /// first.
     pub(super) async fn check_status(
         &self,
@@ -68,7 +69,7 @@ impl Calls {
         mut check: CheckStatus,
     ) -> Result<Outcome, Failed> {
         if !self.may(Level::Write, &check.primary) {
-            // Such a caller ends no transaction before its time.
+            // A caller without write access must not end a transaction before it expires.
             check.now = check.now.min(self.draw(to).await?);
             check.is_forced_sync = false;
             let age_ms = check
@@ -81,7 +82,8 @@ impl Calls {
         let Ok(Answer::Status(Status::Open { lock, .. })) = &outcome else {
             return Ok(outcome);
         };
-        // Some clients say "the end of time" of locks that are young; only who collects garbage means it.
+        // Some clients pass the maximum timestamp even for young locks. It means "expired" only if
+        // it comes from garbage collection.
         let is_over = match check.now {
             Timestamp::MAX => check.caller == Timestamp::ZERO,
             now => lock.is_expired(now),
@@ -105,7 +107,7 @@ impl Calls {
         };
         let (space, lock) = (to.space, lock.clone());
         self.decide(to, &check.primary, lock.start, commit).await?;
-        // Somebody else may have been faster.
+        // Read the status again, because another caller may have decided first.
         let outcome = self.ask(to, Command::CheckStatus(check)).await?;
         match &outcome {
             Ok(Answer::Status(Status::Committed(commit))) => {
@@ -117,7 +119,7 @@ impl Calls {
         Ok(outcome)
     }
 
-    /// Asks all secondary keys of an asynchronous commit.
+    /// Derives the verdict on an asynchronous commit from all its secondary keys.
     async fn judge(&self, to: &Destination, lock: &Lock) -> Result<Verdict, Failed> {
         let mut latest = lock.min_commit;
         let ask = |key: &Bytes| {
@@ -154,7 +156,7 @@ impl Calls {
         Ok(verdict.unwrap_or(Verdict::Commit(latest)))
     }
 
-    /// Has the primary key decided, which is here.
+    /// Commits or rolls back the primary key, which is in this region.
     async fn decide(
         &self,
         to: &Destination,
@@ -171,12 +173,12 @@ impl Calls {
             },
             None => Command::RollBack { start, keys },
         };
-        // A refusal means that it was committed meanwhile.
+        // A refusal means that the transaction was committed meanwhile.
         let _decided = self.percolate(to, command).await?;
         Ok(())
     }
 
-    /// Has the other keys follow the primary, while its asker goes on.
+    /// Resolves the secondary keys in the background, according to the primary's outcome.
     fn finish(&self, space: Space, lock: &Lock, commit: Option<Timestamp>) {
         let platform = Arc::clone(&self.shared.platform);
         let (start, secondaries) = (lock.start.0, lock.secondaries.clone());
@@ -198,14 +200,14 @@ impl Calls {
                         keys,
                     }),
                 };
-                // Whoever meets the lock does the same.
+                // A failure is harmless, because any reader that finds the lock resolves it.
                 let _may_stay = platform.call_leader(key, call, deadline).await;
             }
         };
         self.shared.platform.spawn("finish", Box::pin(finish));
     }
 
-    /// The fate of a transaction about which its caller is not believed.
+    /// Checks a transaction's status at its primary key, for a caller whose claim is not trusted.
     async fn verify(&self, to: &Destination, lock: &Lock) -> Result<Fate, Failed> {
         let now = self.draw(to).await?;
         let request = pb::CheckTxnStatusRequest {
@@ -228,7 +230,8 @@ impl Calls {
             return Err(RegionError::StaleCommand.into());
         };
         Ok(match status.error {
-            // The lock names a key that was the primary once. It holds nothing that anybody needs.
+            // The lock names a former primary key. A pessimistic lock holds no data, so it can be
+            // released.
             Some(error) if error.primary_mismatch.is_some() => match lock.intent {
                 Intent::Pessimistic => Fate::Over(None),
                 _ => Fate::Open,
@@ -305,7 +308,8 @@ impl Call for pb::ResolveLockRequest {
         let mut response = pb::ResolveLockResponse::default();
         for ((start, fate, is_reserved), keys) in keys_by_fate {
             let Fate::Over(commit) = fate else { continue };
-            // The verdict on a pessimistic lock is not final, and the lock may be prewritten by now.
+            // The verdict on a pessimistic lock is not final, and the lock may have been prewritten
+            // since.
             let resolve = |keys| match is_reserved && !planted(Mutant::ReservationVerdictFinal) {
                 true => Command::UnlockKeys {
                     start,
@@ -327,7 +331,7 @@ impl Call for pb::ResolveLockRequest {
     }
 }
 
-/// What a request has to say about its keys.
+/// Builds a request context with the API version of `space`.
 fn context(space: Space) -> Option<pb::Context> {
     let api_version = match space {
         Space::Plain => pb::ApiVersion::V1,

@@ -1,4 +1,4 @@
-//! `SplitRegion`: a client names first keys of new regions.
+//! The `SplitRegion` call, in which a client names the first keys of new regions.
 
 use bytes::Bytes;
 use tinykv_keys::RoutingKey;
@@ -13,7 +13,7 @@ use crate::space::Space;
 use crate::splitting::{NotSplit, Places, SplitReason};
 
 impl Calls {
-    /// Splits a region before the keys of a request; the answer holds all its parts.
+    /// Splits a region before the requested keys. The response lists all resulting regions.
     pub(super) async fn answer_split_region(
         &self,
         request: &pb::SplitRegionRequest,
@@ -53,12 +53,12 @@ impl Calls {
         }
     }
 
-    /// What clients know how to act on.
+    /// Converts a split failure into a region error that clients can act on, if there is one.
     fn region_error(&self, problem: &NotSplit, target: &Target) -> Option<RegionError> {
         match problem {
             NotSplit::NotLed => self.check_here(target).err(),
             NotSplit::EpochNotMatch(region) => Some(self.epoch_not_match(target, region)),
-            // It has a sentence of its own.
+            // This refusal has its own message.
             NotSplit::Refused(Refusal::Split(_)) => None,
             NotSplit::Refused(refusal) => Some(self.refused(refusal.clone(), target)),
             NotSplit::Undetermined(doubt) => Some(outcome::undetermined(*doubt)),
@@ -67,7 +67,7 @@ impl Calls {
     }
 }
 
-/// First keys of new regions, as a user knows them, as boundaries.
+/// Converts the request's split keys from user keys to region boundaries.
 fn routing_keys(request: &pb::SplitRegionRequest) -> Result<Vec<Bytes>, Refused> {
     let space = convert::space(request.context.as_ref())?;
     let older = Some(&request.split_key).filter(|key| !key.is_empty());

@@ -1,4 +1,4 @@
-//! `tikvpb.Tikv` over gRPC: TiKV's calls, one by one and many on a stream.
+//! The `tikvpb.Tikv` gRPC service: TiKV's calls, both unary and batched on a stream.
 
 use tinykv_node::security::Session;
 use tinykv_proto::tikvpb::tikv_server::{Tikv, TikvServer};

@@ -1,4 +1,4 @@
-//! TiKV's raw calls, each from its request to its response.
+//! The handlers of TiKV's raw calls.
 
 use std::time::Duration;
 
@@ -270,8 +270,8 @@ fn values(key_only: bool) -> Values {
     }
 }
 
-/// The ranges of a batch scan: one without an end goes up to the start of the next, as in TiKV, if that
-/// lies ahead.
+/// Completes the ranges of a batch scan. As in TiKV, a range without an end extends to the start of
+/// the next range, if that is further along in scan order.
 pub(super) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
     let is_ahead = |next: &Bytes, start: &Bytes| match order {
         Order::Forward => next > start,

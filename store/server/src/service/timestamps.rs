@@ -1,4 +1,5 @@
-//! The timestamps of transactions: those that clients bring, and those that this store chooses.
+//! Validates the transaction timestamps that clients send, and supports those that this store
+//! chooses.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,16 +14,16 @@ use crate::checks::RegionError;
 use crate::commits::Wanted;
 use crate::limits::Refused;
 
-/// How far a timestamp may be ahead of placement's time as this store knows it, in milliseconds, before
-/// placement is asked.
+/// Maximum amount by which a timestamp may exceed this store's placement time without being
+/// verified with placement, in milliseconds.
 const AHEAD_MS_MAX: u64 = 100;
 
-/// Time after which a reader that waits for a commit looks whether it waits at the right place.
+/// Interval at which a reader that waits for a commit rechecks that this store is still the leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Calls {
-    /// A reader at this version comes: it waits for the commits that it may have to see. Its snapshot is to be
-    /// taken after this.
+    /// Registers a read at `version` and waits for the open commits that it may have to see. The
+    /// reader must take its snapshot afterwards.
     pub(super) async fn await_commits(
         &self,
         to: &Destination,
@@ -45,7 +46,8 @@ impl Calls {
                     () = &mut known => break,
                     () = self.shared.platform.sleep(LOOK_INTERVAL) => {}
                 }
-                // Whoever leads now has applied the command, or it never will be.
+                // Stop waiting if leadership has moved: the new leader has either applied the
+                // command or never will.
                 self.check_here(&to.target)?;
                 if self.shared.platform.now() + LOOK_INTERVAL >= to.deadline {
                     return Err(RegionError::StaleCommand.into());
@@ -55,8 +57,8 @@ impl Calls {
         Ok(())
     }
 
-    /// Sees to it that timestamps chosen here are later than those of all readers whom earlier leaders of the
-    /// region have served. Returns the term in which this store leads.
+    /// Ensures that timestamps chosen here are later than all reads served by the region's earlier
+    /// leaders. Returns the term in which this store leads.
     pub(super) async fn cover_earlier_leaders(&self, to: &Destination) -> Result<Term, Failed> {
         let entry = self.check_here(&to.target)?;
         let term = entry.view().term;
@@ -70,9 +72,9 @@ impl Calls {
         Ok(term)
     }
 
-    /// Refuses a timestamp that placement has not given out. What is committed far ahead would be seen by no
-    /// reader and stop every later writer of its key, and a read far ahead would push all later commits beyond
-    /// the other readers.
+    /// Refuses a timestamp that placement has not allocated. A commit far in the future would be
+    /// invisible to readers and block every later writer of its key. A read far in the future would
+    /// push all later commits beyond the other readers.
     pub(super) async fn check_drawn(
         &self,
         to: &Destination,
@@ -95,7 +97,7 @@ impl Calls {
         }
     }
 
-    /// A new timestamp. It counts as one that a reader has brought.
+    /// Gets a new timestamp from placement, and records it like a read timestamp.
     pub(super) async fn draw(&self, to: &Destination) -> Result<Timestamp, Failed> {
         let platform = &self.shared.platform;
         let patience = to.deadline.saturating_sub(platform.now());
@@ -104,7 +106,7 @@ impl Calls {
             drawn = self.shared.timestamps.draw(platform.as_ref()) => drawn.ok(),
             () = platform.sleep(patience) => None,
         };
-        // Clients ask again after this error.
+        // Clients retry after this error.
         let drawn = drawn.ok_or(RegionError::StaleCommand)?;
         self.shared.commits.raise(drawn);
         Ok(drawn)

@@ -1,4 +1,5 @@
-//! Transactions: a look at one value is a read like others, all else becomes an entry of the log.
+//! Single-region transactions. One that only reads a single value is served as an ordinary read;
+//! all others become log entries.
 
 use std::time::Duration;
 
@@ -66,7 +67,7 @@ impl Calls {
     }
 }
 
-/// The outcome of a look at one value.
+/// Builds the outcome of a transaction that reads one value.
 fn read(found: Option<(StoredValue, PlacementTime)>, tells_payload: bool) -> Transacted {
     let (mut previous, now) = found.unzip();
     let mut left = 0;
@@ -84,7 +85,8 @@ fn read(found: Option<(StoredValue, PlacementTime)>, tells_payload: bool) -> Tra
     })])
 }
 
-/// The outcome of a swap, of which nobody wants to know the payload.
+/// Builds the outcome of a transaction that was executed as a compare-and-swap, without the
+/// payload.
 fn swapped(done: bool, existed: bool) -> Transacted {
     let previous = StoredValue {
         expires_at: None,
@@ -98,7 +100,7 @@ fn swapped(done: bool, existed: bool) -> Transacted {
     })])
 }
 
-/// The transaction of a request.
+/// Decodes a request's transaction.
 pub(super) fn decode(command: &Bytes) -> Result<Transaction, Refused> {
     match Command::decode(command).map_err(Refused::Malformed)? {
         Command {

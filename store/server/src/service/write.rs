@@ -1,8 +1,8 @@
-//! Writes: admitted, encoded once, proposed.
+//! The write path: commands are admitted, encoded once and proposed.
 //!
-//! A proposal goes on in a task of its own when the client's connection breaks or its time is over, because
-//! that drops the handler: what was admitted is accounted for until its fate is known. Nothing
-//! is proposed after the asker's deadline (K4).
+//! A broken connection or a timeout drops the handler, so the proposal then continues in a separate
+//! task. An admitted command thus stays accounted for until its outcome is known. Nothing is
+//! proposed after the client's deadline (K4).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,25 +26,26 @@ use crate::outcome;
 use crate::platform::{Platform, PlatformFuture};
 use crate::value::PlacementTime;
 
-/// When to come back while a store without space hands its leaderships over.
+/// Suggested retry delay while a store with a full disk transfers its leaderships.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
 
-/// The leader that chooses the timestamp of a commit.
+/// The leader's state for a commit whose timestamp it chooses.
 pub(super) struct Chooser {
     /// The command is proposed in this term or not at all.
     pub(super) term: Term,
-    /// The commit, if the command has its timestamp already. A prewrite gets one when it is proposed.
+    /// The registered commit, if the command already has its timestamp. A prewrite gets one when it
+    /// is proposed.
     pub(super) entered: Option<OpenCommit>,
 }
 
 impl Calls {
-    /// Placement's time, for a command whose decisions need it. A request with a time to live is
-    /// refused while it is not known.
+    /// Returns the placement time, for commands that depend on it. Requests with a time to live are
+    /// refused while it is unknown.
     pub(super) fn time(&self) -> PlacementTime {
         self.shared.clock.at(self.shared.platform.now())
     }
 
-    /// Carries out a write, as the leader of its region.
+    /// Executes a write as the leader of its region.
     pub(super) async fn write(
         &self,
         target: &Target,
@@ -58,7 +59,7 @@ impl Calls {
         outcome
     }
 
-    /// The same for a commit whose timestamp is chosen here.
+    /// Like `write`, for a commit whose timestamp this store chooses.
     pub(super) async fn write_commit(
         &self,
         target: &Target,
@@ -105,7 +106,7 @@ impl Calls {
         let sleep = |time| self.shared.platform.sleep(time);
         let permit = self.shared.admission.admit(len, patience, sleep).await?;
         let term = chooser.as_ref().map(|it| it.term);
-        // The last thing before it is proposed: what is chosen here is to be decided soon.
+        // Choose the timestamp just before proposing, so that the commit stays open only briefly.
         let commit = match &mut command.operation {
             Operation::Percolator(Percolator::Prewrite(prewrite)) if term.is_some() => {
                 Some(choose(&self.shared.commits, target.region, prewrite))
@@ -115,7 +116,7 @@ impl Calls {
         let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
         drop(command);
         let platform = &self.shared.platform;
-        // A commit stays open until the fate of its command is known, however long that takes.
+        // A commit stays open until its command's outcome is known, however long that takes.
         let is_open = commit.is_some() && !planted(Mutant::OpenCommitForgotten);
         let address = Address {
             term,
@@ -158,7 +159,8 @@ impl Calls {
     }
 }
 
-/// A command on its way. If it is dropped before its outcome is known, a task waits for that.
+/// A proposal in flight. If it is dropped before its outcome is known, a spawned task awaits the
+/// outcome.
 struct Proposal<'a> {
     platform: &'a dyn Platform,
     outcome: Option<PlatformFuture<'static, Outcome<Reply>>>,
@@ -180,7 +182,7 @@ impl Drop for Proposal<'_> {
     }
 }
 
-/// Enters the commit of a transaction, and writes its timestamp into the command.
+/// Registers a transaction's commit, and writes the chosen timestamp into the command.
 fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
     let latest = prewrite.start.max(prewrite.for_update);
     let earliest = latest.next().max(prewrite.min_commit);
@@ -190,13 +192,13 @@ fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) 
     commit
 }
 
-/// Why a write that needs space is refused on a disk that has none. While another one of the region's
-/// `peers` may still take over, the client is to come back; not once the shortage lasts.
+/// Returns the error for a write that needs space on a full disk. The error is retryable while
+/// another of the region's `peers` may still take over, and final once the shortage persists.
 fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
     match peers < 2 || lasts {
         true => RegionError::DiskFull { store },
         false => RegionError::Busy {
-            reason: "the disk is full, and another store is to lead the region",
+            reason: "the disk is full, and leadership is moving to another store",
             wait: HAND_OVER_WAIT,
         },
     }

@@ -1,4 +1,4 @@
-//! A key that leaves about half of a region on either side.
+//! Finds a key that divides a region roughly in half.
 
 use bytes::Bytes;
 use tinykv_keys::{RoutingKey, engine};
@@ -7,16 +7,17 @@ use tinykv_replica::{KeyRange, Region};
 
 use crate::space;
 
-/// Keys read at most to find the middle of a region whose tables do not tell it.
+/// Maximum number of keys scanned to find the middle of a region whose table indexes do not yield
+/// one.
 const SCAN_KEYS_MAX: usize = 10_000;
-/// Bytes read at most for that.
+/// Maximum number of bytes scanned to find the middle.
 const SCAN_BYTES_MAX: u64 = 32 << 20;
 
-/// A boundary about in the middle of the region by bytes; `None` if none leaves something on
-/// either side. Reads index blocks, of a small region its data.
+/// Returns a boundary near the middle of the region by size, or `None` if no boundary leaves data
+/// on both sides. Reads index blocks and, for a small region, its data.
 ///
-/// A region holds several kinds of data, whose keys are ranges of their own in the engine. The
-/// middle of the largest is taken: if others hold much, too, the next split will cut them.
+/// A region holds several kinds of data, each in its own engine range. The middle of the largest
+/// range is used. If others are large too, later splits divide them.
 pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
     let ranges = space::ranges(region).into_iter();
     let mut ranges: Vec<(u64, KeyRange)> = ranges
@@ -37,7 +38,7 @@ pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
     Ok(None)
 }
 
-/// The boundary before an engine key, if the region can be split there.
+/// Returns the boundary before an engine key, if the region can be split there.
 fn inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
     let boundary = engine::boundary_before(engine_key)?;
     space::bounds(region)
@@ -45,18 +46,18 @@ fn inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
         .then_some(boundary)
 }
 
-/// The middle of what a bounded scan finds from the beginning of a range.
+/// Returns the middle of the data that a bounded scan reads from the start of a range.
 fn scanned(lsm: &Lsm, region: &Region, range: &KeyRange) -> Result<Option<RoutingKey>, LsmError> {
     let snapshot = lsm.snapshot();
     let mut iter = snapshot.iter(&range.start, &range.end)?;
-    // Each key with the bytes before it.
+    // Each key, with the number of bytes before it.
     let mut keys: Vec<(Bytes, u64)> = Vec::new();
     let mut bytes = 0;
     while keys.len() < SCAN_KEYS_MAX && bytes < SCAN_BYTES_MAX && iter.next()? {
         keys.push((Bytes::copy_from_slice(iter.key()), bytes));
         bytes += (iter.key().len() + iter.value().len()) as u64;
     }
-    // Not before the first key: nothing would be left below.
+    // Skip the first key, because a split there would leave the lower part empty.
     let candidates = keys.get(1..).unwrap_or_default();
     let closest = candidates
         .iter()
@@ -111,7 +112,7 @@ mod tests {
         assert_eq!(found(&heavy_end, b"", b"").as_deref(), Some("d"));
         let heavy_start = raw(&[("a", 1000), ("b", 9), ("c", 9), ("d", 9)]);
         assert_eq!(found(&heavy_start, b"", b"").as_deref(), Some("b"));
-        // Only what lies in the region counts.
+        // Only keys in the region count.
         assert_eq!(found(&even, b"a", b"c").as_deref(), Some("b"));
     }
 

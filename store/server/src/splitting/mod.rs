@@ -1,13 +1,14 @@
-//! Splits of the regions led here: asked for by placement, by a client, or by their size.
+//! Splits the regions that this store leads, on the request of placement or a client, or because of
+//! their size.
 //!
-//! All three go one way ([`Splitter::split`]): the keys are checked or found, placement gives the
-//! ids of the new regions and peers, the leader carries the split out, placement is told of all
-//! parts at once. One split of a region is under way at a time. Nothing here retries: placement
-//! repeats its orders, a region that is too large is looked at again.
+//! All three use the same procedure ([`Splitter::split`]): the keys are validated or chosen,
+//! placement allocates ids for the new regions and peers, the leader executes the split, and all
+//! parts are reported to placement at once. Each region has at most one split in progress. Nothing
+//! here retries, because placement repeats its orders and oversized regions are measured again.
 //!
-//! * [`middle`]: a key that leaves about half of a region on either side.
-//! * [`sizes`]: which regions have grown too large.
-//! * [`tag`]: keys that stay together, unless a split key is named.
+//! * [`middle`]: finds a key that divides a region roughly in half.
+//! * [`sizes`]: detects regions that have grown too large.
+//! * [`tag`]: keeps tagged keys together, unless a split key is named explicitly.
 
 pub mod middle;
 pub mod sizes;
@@ -34,39 +35,39 @@ use crate::space;
 
 pub use pdpb::SplitReason;
 
-/// Keys one split takes, as the leader allows.
+/// Maximum number of keys that the leader accepts in one split.
 pub const KEYS_MAX: usize = 64;
 
-/// Where a region is to be split.
+/// The points at which to split a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Places {
     /// Before these routing keys, in any order.
     At(Vec<Bytes>),
-    /// Before this routing key, or at the edge of the tag that it would cut.
+    /// Before this routing key or, if that would divide a tag, at the edge of the tag.
     Beside(RoutingKey),
-    /// About in the middle of its bytes.
+    /// Near the middle of the region by size.
     Middle,
 }
 
-/// Why a region was not split.
+/// The reason a region was not split.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NotSplit {
-    /// An earlier wish is being fulfilled.
+    /// An earlier split of the region is still in progress.
     #[error("a split of this region is in progress")]
     UnderWay,
-    /// No leader of the region lives here.
+    /// This store does not lead the region.
     #[error("this store does not lead the region")]
     NotLed,
-    /// The region has changed since the wish was made.
+    /// The region has changed since the split was requested.
     #[error("the region has changed since the request")]
     EpochNotMatch(Arc<Region>),
-    /// Nothing to split at.
+    /// No split key was given.
     #[error("no split key is named; name at least one")]
     NoKey,
     /// See [`KEYS_MAX`].
     #[error("{0} split keys are named, {KEYS_MAX} are allowed at once")]
     TooManyKeys(usize),
-    /// A key of another region.
+    /// The split key belongs to another region.
     #[error("the split key `{key}` lies outside the region {bounds}; name a key inside")]
     KeyOutside {
         /// The routing key.
@@ -74,7 +75,7 @@ pub enum NotSplit {
         /// The region's bounds.
         bounds: String,
     },
-    /// A key at which the region begins or ends already.
+    /// The split key is already the region's start or end.
     #[error("the split key `{key}` is a boundary of the region {bounds}; name a key between them")]
     KeyAtBorder {
         /// The routing key.
@@ -82,7 +83,7 @@ pub enum NotSplit {
         /// The region's bounds.
         bounds: String,
     },
-    /// No key leaves something on either side.
+    /// No key leaves data on both sides.
     #[error("the region is too small to be split in the middle; name a key")]
     NoMiddle,
     /// See [`tag`].
@@ -90,38 +91,38 @@ pub enum NotSplit {
         "all keys of the region have one tag, which keeps them together; name a key to split there"
     )]
     OneTag,
-    /// The engine could not read.
+    /// The engine failed to read.
     #[error("the middle of the region cannot be read: {0}")]
     Engine(LsmError),
-    /// A named key would part what placement keeps together.
+    /// A requested key would separate keys that placement keeps together.
     #[error(
-        "a split there would part keys that stay together; the nearest possible one is at `{0}`"
+        "a split there would separate keys that must stay together; the nearest possible one is at `{0}`"
     )]
     Kept(RoutingKey),
-    /// Placement gave no ids.
+    /// Placement did not allocate ids.
     #[error("{0}")]
     Placement(CallError),
-    /// Placement gave ids that fit nothing.
+    /// Placement returned the wrong number of ids.
     #[error("the placement driver gave ids for {given} new regions instead of {asked}")]
     Ids {
-        /// How many were asked for.
+        /// The number of new regions requested.
         asked: usize,
-        /// How many came.
+        /// The number of new regions for which ids were returned.
         given: usize,
     },
     /// The leader refused.
     #[error("the region's leader refused: {0:?}")]
     Refused(Refusal),
-    /// Nobody knows; heartbeats will show it.
+    /// The split may or may not have happened. Later heartbeats will show which.
     #[error("the split is undetermined: {0:?}")]
     Undetermined(Doubt),
-    /// The process goes down.
+    /// The process is shutting down.
     #[error("the store is being shut down")]
     GoingDown,
 }
 
 impl NotSplit {
-    /// Whether it is worth an operator's attention: what was asked for will never work.
+    /// Returns whether the request can never succeed, and so deserves an operator's attention.
     fn is_hopeless(&self) -> bool {
         matches!(
             self,
@@ -139,20 +140,20 @@ impl NotSplit {
     }
 }
 
-/// Splits the regions led here.
+/// Splits the regions that this store leads.
 pub struct Splitter {
     platform: Arc<dyn Platform>,
     changed_regions: Arc<ChangedRegions>,
-    /// Time the leader has to carry out a split.
+    /// Timeout for the leader to execute a split.
     time_max: Duration,
     under_way: Mutex<BTreeSet<GroupId>>,
-    /// The last hopeless wish of each region, so that a repeated order is logged once.
+    /// The last permanent failure of each region, so that a repeated order is logged only once.
     complained: Mutex<BTreeMap<GroupId, String>>,
-    /// Refused orders of placement, until a heartbeat reports them.
+    /// Refusals of placement's orders that no heartbeat has reported yet.
     refused: Mutex<BTreeMap<GroupId, SplitRefusal>>,
 }
 
-/// Held while a split of a region is under way.
+/// A guard that marks a region's split as in progress.
 struct UnderWay<'a> {
     splitter: &'a Splitter,
     group: GroupId,
@@ -165,7 +166,7 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Splitter {
-    /// Nothing is under way. A leader has `time_max` to carry out a split.
+    /// Creates a splitter. `time_max` is the timeout for a leader to execute a split.
     pub fn new(
         platform: Arc<dyn Platform>,
         changed_regions: Arc<ChangedRegions>,
@@ -181,8 +182,8 @@ impl Splitter {
         }
     }
 
-    /// Splits a region; all its parts from left to right. `epoch` is the epoch, as a whole, for
-    /// which the wish was made.
+    /// Splits a region and returns all its parts from left to right. If `epoch` is given, both of
+    /// its components must match the region's.
     pub async fn split(
         &self,
         group: GroupId,
@@ -227,7 +228,8 @@ impl Splitter {
         Ok(parts)
     }
 
-    /// Has the region's next heartbeat tell placement that it has no middle, if that is the problem.
+    /// Reports the refusal to placement in the region's next heartbeat, if the region has no usable
+    /// split point.
     pub fn refuse_order(&self, group: GroupId, problem: &NotSplit) {
         let refusal = match problem {
             NotSplit::NoMiddle => SplitRefusal::TooSmall,
@@ -238,7 +240,8 @@ impl Splitter {
         self.changed_regions.note(group);
     }
 
-    /// Returns the refusal for a heartbeat. Another heartbeat follows, so that it does not end later orders.
+    /// Takes the refusal to report in a heartbeat. Also schedules another heartbeat, so that the
+    /// refusal does not cancel later orders.
     pub fn take_refusal(&self, group: GroupId) -> SplitRefusal {
         let refusal = self.refused.lock().remove(&group);
         refusal
@@ -246,7 +249,8 @@ impl Splitter {
             .unwrap_or_default()
     }
 
-    /// Logs why a region was not split: a hopeless wish once, however often it is repeated.
+    /// Logs the reason a region was not split. A permanent failure is logged once, however often it
+    /// repeats.
     pub fn complain(&self, group: GroupId, problem: &NotSplit) {
         let sentence = problem.to_string();
         if !problem.is_hopeless() {
@@ -299,7 +303,7 @@ impl Splitter {
         let shown = shown(region);
         let answer = self.platform.ask_batch_split(shown, keys, reason).await;
         let (given, places) = answer.map_err(NotSplit::Placement)?;
-        // Members of the first release name no places.
+        // Placement members of the first release return no split keys.
         let places = if places.is_empty() {
             keys.to_vec()
         } else {
@@ -318,7 +322,8 @@ impl Splitter {
         Ok((ids.collect(), places))
     }
 
-    /// Tells placement of all parts. If it does not hear this, heartbeats tell it.
+    /// Reports all parts to placement. If the report is lost, heartbeats deliver the same
+    /// information.
     async fn report(&self, parts: &[Arc<Region>]) {
         let regions = parts.iter().map(|part| shown(part)).collect();
         if let Err(error) = self.platform.report_batch_split(regions).await {
@@ -334,13 +339,13 @@ fn shown(region: &Region) -> metapb::Region {
     region_to_proto(region, Asker::Stored).expect("as it is stored no region is empty")
 }
 
-/// A boundary that cuts no tag.
+/// Moves a boundary so that it divides no tag.
 fn beside(region: &Region, boundary: RoutingKey) -> Result<Bytes, NotSplit> {
     let edge = tag::beside(region, boundary).ok_or(NotSplit::OneTag)?;
     Ok(Bytes::from(edge.into_bytes()))
 }
 
-/// The keys in order, each strictly inside the region.
+/// Sorts and deduplicates the split keys, and checks that each is strictly inside the region.
 fn checked(region: &Region, keys: Vec<Bytes>) -> Result<Vec<Bytes>, NotSplit> {
     let keys: Vec<Bytes> = BTreeSet::from_iter(keys).into_iter().collect();
     match keys.len() {

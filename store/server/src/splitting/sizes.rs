@@ -1,9 +1,9 @@
-//! Which regions have grown too large.
+//! Detects and splits regions that have grown too large.
 //!
-//! A region's size on disk changes when its data is flushed, and a region becomes this store's
-//! business when it is led here. So only regions led here are looked at, and each only when its
-//! flushed index, or its range, is another than when it was looked at last. Compaction makes them
-//! smaller only, which can wait.
+//! A region's size on disk grows when its data is flushed, and only its leader's store splits it.
+//! Only regions led here are therefore measured, and only when their flushed index or their range
+//! has changed since the last measurement. Compaction only shrinks a region, which need not be
+//! noticed promptly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ use super::{NotSplit, Places, SplitReason};
 use crate::reporting::Reporting;
 use crate::space;
 
-/// How often it is looked for regions that have grown.
+/// Interval between scans for regions that have grown.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Splits begun in one look.
+/// Maximum number of splits started in one scan.
 const SPLITS_MAX: usize = 4;
 
-/// Approximate contents, on disk, of the regions led here, as they were last looked at.
+/// The approximate on-disk contents of the regions led here, as last measured.
 #[derive(Debug, Default)]
 pub struct Sizes {
     known: Mutex<BTreeMap<GroupId, Looked>>,
 }
 
-/// What a region was like when it was looked at.
+/// A region's last measurement, with its flushed index and version at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Looked {
     flushed: u64,
@@ -38,14 +38,15 @@ struct Looked {
 }
 
 impl Sizes {
-    /// What a region holds, if it was looked at since its range last changed.
+    /// Returns a region's contents, if it was measured since its range last changed.
     pub fn of(&self, region: &Region) -> Option<Contents> {
         let known = self.known.lock();
         let looked = known.get(&region.id)?;
         (looked.version == region.epoch.version).then_some(looked.contents)
     }
 
-    /// Those of the regions that are to be looked at; everything about others is forgotten.
+    /// Returns the regions in `led` that need measuring, and drops the measurements of regions no
+    /// longer led.
     fn outdated(
         &self,
         led: Vec<Arc<RegionState>>,
@@ -78,13 +79,13 @@ impl Sizes {
         self.known.lock().insert(region.id, looked);
     }
 
-    /// The region will be looked at again.
+    /// Drops a region's measurement, so that it is measured again.
     fn forget(&self, group: GroupId) {
         self.known.lock().remove(&group);
     }
 }
 
-/// What tables hold of a region, about. May read index blocks.
+/// Estimates a region's contents in the tables. May read index blocks.
 pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
     let mut sum = Contents::default();
     for range in space::ranges(region) {
@@ -95,8 +96,8 @@ pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
     sum
 }
 
-/// Looks for regions of at least `split_size` bytes until it is told to stop, and splits them;
-/// 0: measures only.
+/// Splits regions of at least `split_size` bytes until the store stops. If `split_size` is 0, only
+/// measures them.
 pub async fn run(reporting: Reporting, split_size: u64) {
     while !reporting.stop.is_requested() {
         look(&reporting, split_size).await;
@@ -137,7 +138,7 @@ async fn look(reporting: &Reporting, split_size: u64) {
         let bytes = contents.bytes;
         let is_large = split_size > 0 && bytes >= split_size;
         if is_large && begun == SPLITS_MAX {
-            // Not noted: its turn comes with the next look.
+            // Leave the measurement unrecorded, so that the next scan retries the region.
             continue;
         }
         reporting.sizes.note(region, flushed, contents);
@@ -158,7 +159,7 @@ fn begin(reporting: &Reporting, group: GroupId, epoch: RegionEpoch, bytes: u64) 
         let split = splitter.split(group, Some(epoch), Places::Middle, SplitReason::Size);
         match split.await {
             Ok(_) => {}
-            // Only more data changes that.
+            // Keep the measurement, because only more data can change this result.
             Err(problem @ NotSplit::NoMiddle) => splitter.complain(group, &problem),
             Err(problem) => {
                 splitter.complain(group, &problem);

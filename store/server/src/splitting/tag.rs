@@ -1,16 +1,17 @@
-//! Keys with the same tag stay in one region, so that they can be changed as one.
+//! Keeps keys with the same tag in one region, so that they can be changed atomically.
 //!
-//! As for Redis's clusters, the tag of a key is what its first braces hold, if that is anything. All keys
-//! that are the same up to the closing brace follow each other: `user:{42}:mail`, `user:{42}:name`. A
-//! boundary between them moves to one of their edges.
+//! As in Redis Cluster, a key's tag is the content of its first pair of braces, if that is not
+//! empty. Keys that are equal up to the closing brace are adjacent: `user:{42}:mail`,
+//! `user:{42}:name`. A boundary between them is moved to one of the group's edges.
 
 use tinykv_keys::{RoutingKey, memcomparable};
 use tinykv_replica::Region;
 
 use crate::space;
 
-/// The boundary, or the nearest edge of the tag that it would cut at which the region can be split. `None`
-/// if there is none: the region holds keys of this tag alone.
+/// Returns the boundary or, if it would divide a tag, an edge of that tag at which the region can
+/// be split. Returns `None` if there is no such edge, because the region holds only keys with this
+/// tag.
 pub fn beside(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
     let Some(first) = tagged(boundary.as_bytes()).filter(|first| *first != boundary.as_bytes())
     else {
@@ -18,7 +19,7 @@ pub fn beside(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
     };
     let mut behind = first.to_vec();
     if let Some(last) = behind.last_mut() {
-        // The closing brace, so there is a next byte.
+        // The last byte is the closing brace, so the increment cannot overflow.
         *last += 1;
     }
     let edges = [
@@ -29,7 +30,7 @@ pub fn beside(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
     edges.into_iter().find(|edge| bounds.can_split_at(edge))
 }
 
-/// The beginning of a key up to the end of its tag, if it has one. Keys that are encoded have none.
+/// Returns a key's prefix up to the end of its tag, if it has one. Encoded keys have no tag.
 fn tagged(key: &[u8]) -> Option<&[u8]> {
     if memcomparable::is_encoding(key) {
         return None;

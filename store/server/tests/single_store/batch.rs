@@ -50,7 +50,7 @@ impl Calls {
         requests.send(message).await.expect("the stream is open");
     }
 
-    /// The answers up to so many.
+    /// Receives responses until there are at least `count`.
     async fn receive(&mut self, count: usize) -> BTreeMap<u64, Option<Answer>> {
         let mut all = BTreeMap::new();
         while all.len() < count {
@@ -112,7 +112,7 @@ async fn every_call_of_a_stream_is_answered() {
     .await;
 }
 
-/// What clients ask after a call has failed.
+/// Tests the health check that clients send after a failed call.
 async fn health(running: &Running) {
     let channel = Channel::from_shared(format!("http://{}", running.store.address));
     let channel = channel.expect("an address").connect_lazy();
@@ -251,8 +251,8 @@ async fn what_is_wrong(running: &Running) {
     assert_eq!(running.get("k0001").await.as_deref(), Some("value 1"));
 }
 
-/// The answer says what is wrong, and the stream goes on: a stream that ended would make clients repeat
-/// the call.
+/// The response describes the error and the stream stays open, because closing it would make
+/// clients retry the call.
 async fn a_value_far_over_the_limit(running: &Running) {
     let mut calls = Calls::open(running).await;
     let large = put(running, 1, Bytes::from(vec![7; 24 << 20]));
@@ -269,7 +269,7 @@ async fn a_value_far_over_the_limit(running: &Running) {
     assert_eq!(calls.receive(1).await.len(), 1);
 }
 
-/// Values of more bytes than may be under way; the client leaves in the middle of it.
+/// Sends more bytes than may be in flight, and disconnects midway.
 async fn a_client_that_goes_away(running: &Running) {
     let mut calls = Calls::open(running).await;
     let value = Bytes::from(vec![7; 4 << 20]);

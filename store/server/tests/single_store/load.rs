@@ -1,11 +1,11 @@
-//! What is read and written is told to placement, and splits a region that is busy.
+//! Traffic is reported to placement, and a busy region is split.
 
 use bytes::Bytes;
 use tinykv_proto::{kvrpcpb as pb, pdpb};
 
 use super::{Running, Setting, in_time};
 
-/// Sums of what heartbeats told.
+/// The total traffic reported in heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) keys_written: u64,
@@ -130,7 +130,8 @@ async fn a_region_with_a_hot_key_is_not_split() {
         let keys = vec![Bytes::from_static(b"hot"); 20];
         let refused = r#"tinykv_store_load_splits_total{outcome="OneKey"} 1"#;
         loop {
-            // The page is looked at between requests: nothing else tells of what was not done.
+            // Poll the metrics between requests, since they are the only sign that a split was
+            // declined.
             for _ in 0..50 {
                 assert!(running.read_all(&setting, &keys).await, "it was split");
             }

@@ -139,7 +139,7 @@ impl Running {
         })
     }
 
-    /// Asks until it is answered: nothing but its answers tells that a region serves.
+    /// Retries a request until it succeeds, which is the only sign that a region is open.
     async fn wait_until_open(&self) {
         for region in &self.regions {
             loop {
@@ -233,7 +233,7 @@ impl Running {
         }
     }
 
-    /// What a browser sees.
+    /// Fetches an HTTP page from the store.
     async fn page(&self, path: &str) -> String {
         let mut stream = tokio::net::TcpStream::connect(&self.store.address)
             .await
@@ -448,8 +448,8 @@ async fn values_expire_by_placements_time() {
     .await;
 }
 
-/// After a failed sync nobody knows what is on the disk: the replicas take no part until placement,
-/// which is told, has them replaced (D4, D6).
+/// After a failed sync the disk's contents are unknown. The replicas are reported to placement and
+/// stay inactive until it replaces them (D4, D6).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_with_the_marker_of_a_failed_sync_reports_its_replicas() {
     in_time(async {

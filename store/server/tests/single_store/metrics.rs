@@ -25,7 +25,7 @@ async fn the_engine_tells_how_it_does() {
         let regions = tinykv_keys::bootstrap_regions().len();
         let whole = ["--region-split-size=0", "--region-split-flow=0"];
         let running = setting.start_with(dir.path(), regions, &whole).await;
-        // More than stays in memory, so that a part of it is flushed and its size is told.
+        // Write more than fits in memory, so that some of it is flushed and its size is reported.
         for number in 0..10 {
             let request = pb::RawPutRequest {
                 context: running.context(b"k"),

@@ -1,5 +1,5 @@
-//! A placement driver of one page: hands out ids, accepts the first founder, remembers what it is
-//! told, tells the time it is given.
+//! A minimal placement driver: it allocates ids, accepts the first bootstrap, records reports, and
+//! returns a time that the test sets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::load::Told;
 
 const CLUSTER: u64 = 77;
 
-/// What was told so far.
+/// The reports received so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     pub(crate) store: Option<metapb::Store>,
@@ -36,7 +36,7 @@ pub(crate) struct Known {
     pub(crate) damaged: Vec<u64>,
     /// Parts of splits that were reported.
     pub(crate) reported: Vec<Vec<metapb::Region>>,
-    /// Sums of what heartbeats of regions told about their flow.
+    /// The total traffic reported in region heartbeats.
     pub(crate) regions_told: Told,
     /// The same of the store's heartbeats.
     pub(crate) store_told: Told,
@@ -114,8 +114,8 @@ impl Placement {
     pub(crate) async fn pass_time(&self, ms: u64) {
         self.0.time_ms.fetch_add(ms, Ordering::Relaxed);
         let before = self.0.known.borrow().heartbeats;
-        // The answer to one that was under way may tell the old time, the answer to the next tells
-        // the new one, and the one after that is sent when the answer was heard.
+        // A heartbeat in flight may get the old time and the next gets the new one. The third is
+        // sent only after the store has processed that response.
         self.wait(|known| known.heartbeats >= before + 3).await;
     }
 

@@ -223,7 +223,7 @@ async fn swap_with_ttl(running: &Running, setting: &Setting) {
     assert!((1..=100).contains(&left), "{left} seconds left");
     setting.placement.pass_time(200_000).await;
     assert!(running.ttl("k-swapped").await.not_found);
-    // What has expired is no previous value.
+    // An expired value does not count as a previous value.
     let answer = swapped(swap(Some("v"), 0)).await;
     assert!(!answer.succeed && answer.previous_not_exist);
     assert!(swapped(swap(None, 0)).await.succeed);

@@ -1,4 +1,4 @@
-//! Splits: by order of placement and by wish of a client, and what askers see of them.
+//! Splits ordered by placement or requested by a client, and their effect on clients.
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
@@ -45,7 +45,7 @@ impl Running {
             .clone()
     }
 
-    /// Learns the regions anew, once there are so many and all are led.
+    /// Waits until there are `count` regions that all have leaders, then reloads them.
     async fn learn(&mut self, setting: &Setting, count: usize) {
         let tiled = |known: &super::placement::Known| {
             let regions = known.led.values().filter_map(|led| led.region.as_ref());
@@ -80,7 +80,7 @@ impl Running {
         answer.expect("answered").into_inner()
     }
 
-    /// What a request for a key with this context is told.
+    /// Returns the region error for a request for `key` with this context.
     async fn told(&self, context: Option<pb::Context>, key: &'static [u8]) -> errorpb::Error {
         let request = pb::RawGetRequest {
             context,
@@ -105,7 +105,7 @@ async fn regions_are_split_by_order_of_placement() {
         }
         let before = running.context(b"k0");
         let whole = running.region(b"k");
-        // What makes no sense is not done, and does not stop what does.
+        // An invalid order is ignored and does not block a valid one.
         let end = whole.end_key.clone();
         assert!(!end.is_empty());
         setting.placement.order_split(&whole, &[b"zzz"]);
@@ -201,13 +201,13 @@ async fn a_region_that_has_grown_is_split_and_its_parts_again() {
     .await;
 }
 
-/// `before` is the context of an asker that has not heard of the split at `k3` and `k6`.
+/// `before` is the context of a client that does not know about the split at `k3` and `k6`.
 async fn what_askers_see(running: &Running, before: Option<pb::Context>) {
     for number in 0..9 {
         let value = running.get(&format!("k{number}")).await;
         assert_eq!(value, Some(format!("value {number}")));
     }
-    // Whatever it asks for, it is told of all parts of the region it knows.
+    // For any key, the error lists all parts of the region that the client knew.
     for key in [&b"k0"[..], b"k7"] {
         let error = running.told(before.clone(), key).await;
         let current = error.epoch_not_match.expect("outdated").current_regions;
@@ -229,7 +229,7 @@ async fn what_askers_see(running: &Running, before: Option<pb::Context>) {
     let error = answer.expect("answered").into_inner().region_error;
     let current = error.and_then(|error| error.epoch_not_match);
     assert_eq!(current.expect("outdated").current_regions.len(), 3);
-    // Who knows the new border and asks across it is told where it is.
+    // A request with the new epoch that crosses the boundary gets the boundary in its error.
     let across = pb::RawDeleteRangeRequest {
         context: running.context(b"k2"),
         ..range

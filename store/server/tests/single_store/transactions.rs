@@ -285,7 +285,7 @@ async fn refusals(running: &Running) {
     assert!(told.contains("does not serve"), "{told}");
 }
 
-/// The store answers although the client would wait for ever.
+/// The store responds even though the client would wait indefinitely.
 async fn endless_wait(running: &Running) {
     assert_eq!(running.prewrite(80, &[("k7", "v")]).await, []);
     let request = pb::PessimisticLockRequest {

@@ -93,7 +93,7 @@ async fn updates_are_decided_by_what_is_stored() {
 async fn count_and_append(running: &Running) {
     assert_eq!(running.increment(K, 41, "default").await.value, 41);
     assert_eq!(running.increment(K, 1, "").await.value, 42);
-    // What an increment stores is a text like any other.
+    // An increment stores an ordinary text value.
     assert_eq!(running.get("k").await.as_deref(), Some("42"));
     assert_eq!(running.append(K, b"!").await.length, 3);
     let refused = running.increment(K, 1, "").await;

@@ -32,7 +32,7 @@ fn point(number: u64) -> Span {
     Span::key(&key(number))
 }
 
-/// What becomes of a load of the region of all raw keys.
+/// Returns the boundary chosen for a load on the region of all raw keys.
 fn chosen(request: impl FnMut(u64, &mut Random) -> Span) -> Result<String, NotDivided> {
     chosen_in(&Bounds::ALL, REQUESTS, request)
 }
@@ -52,7 +52,7 @@ fn chosen_in(
     Ok(boundary.to_string())
 }
 
-/// How a boundary divides a load of points, in percent below it.
+/// Returns the percentage of point requests that fall below a boundary.
 fn percent_below(boundary: &str, mut request: impl FnMut(&mut Random) -> u64) -> u64 {
     let mut random = Random(99);
     let below = (0..REQUESTS)

@@ -65,7 +65,7 @@ impl Tree {
         })
     }
 
-    /// Scans to the end as an asker does that knows how to continue.
+    /// Scans to the end, like a client that follows resume keys.
     fn scan_all(&self, mut scan: Wanted) -> Vec<(Bytes, Bytes)> {
         let mut all = Vec::new();
         loop {
@@ -118,7 +118,7 @@ fn region(start: &[u8], end: &[u8]) -> Region {
     }
 }
 
-/// What the scan should find: live keys of the range inside the region, in order.
+/// Returns the expected scan result: the live keys of the range inside the region, in order.
 fn expected(values: &Values, region: &Region, time: u64, scan: &Wanted) -> Vec<(Bytes, Bytes)> {
     let live = values.iter().filter(|(key, (_, expires_at))| {
         expires_at.is_none_or(|expires_at| expires_at > time)

@@ -1,4 +1,4 @@
-//! Restores pairs by conditional writes, which replace no value.
+//! Restores pairs with conditional writes, which never replace an existing value.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::service::{Calls, Failed};
 use crate::value::PlacementTime;
 
 impl Calls {
-    /// Writes the pairs whose keys have no value. Returns how many keys have another value afterwards.
+    /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs
+    /// from the backup afterwards.
     pub(super) async fn add_pairs(
         &self,
         to: &Destination,
@@ -30,7 +31,8 @@ impl Calls {
         let has_transactions = self.shared.told.cluster_version() >= Operation::TRANSACTION_FROM;
         match family {
             _ if absent.is_empty() => {}
-            // A key that has got a value since the look fails the commit, and the caller tries again.
+            // If a key has received a value since it was read, the commit fails and the caller
+            // retries.
             Family::Transactional => self.commit_pairs(to, &absent, Action::Insert).await?,
             _ if has_transactions => self.put_if_absent(to, absent).await?,
             _ => self.put_each_if_absent(to, absent).await?,
@@ -87,7 +89,7 @@ impl Calls {
         }
     }
 
-    /// The same for a cluster version without transactions.
+    /// Like `put_if_absent`, for a cluster version without transactions.
     async fn put_each_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
         let (now, mut writes) = (self.time(), Vec::new());
         for pair in &pairs {

@@ -1,4 +1,5 @@
-//! The pairs of a file that a restore asks for, under their new keys, a table's worth at a time.
+//! Reads the pairs that a restore requests from a backup file, under their new keys, in batches
+//! that fit one table.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,21 +10,24 @@ use tinykv_proto::backup::{File, Pair, RestoreFileRequest};
 
 use super::pairs::is_internal;
 
-/// Bytes of a batch, unless it has one pair. Its table fits a log entry even if it cannot be compressed.
+/// Maximum size of a batch in bytes, unless it has only one pair. Its table fits in a log entry
+/// even if it is incompressible.
 const BYTES_MAX: usize = 8 << 20;
-/// Counted for each pair beside its bytes. It also bounds the keys that a shard looks up for one entry.
+/// Fixed cost per pair in bytes. It also limits the number of keys that a shard looks up for one
+/// entry.
 const PAIR_OVERHEAD: usize = 64;
 
 pub(super) struct Batches {
     request: Arc<RestoreFileRequest>,
     blocks: std::vec::IntoIter<Bytes>,
-    /// The rest of the last block.
+    /// The unread pairs of the current block.
     left: VecDeque<Pair>,
     bytes_max: usize,
 }
 
 impl Batches {
-    /// Batches of which a memtable of this size holds several.
+    /// Creates a reader whose batches are small enough that a memtable of `memtable_bytes` holds
+    /// several.
     pub(super) fn new(
         request: Arc<RestoreFileRequest>,
         blocks: Vec<Bytes>,
@@ -37,12 +41,14 @@ impl Batches {
         }
     }
 
-    /// The next batch; an empty one at the end. `None`: the file is damaged.
+    /// Returns the next batch, which is empty at the end of the file, or `None` if the file is
+    /// damaged.
     pub(super) fn read(&mut self) -> Option<Vec<Pair>> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         loop {
             while let Some(pair) = self.left.front() {
-                // A key may stand in a version, a body, and two levels of the index of each.
+                // A key may appear six times: in a version, in a body, and in two index levels of
+                // each.
                 bytes += 6 * pair.key.len() + pair.value.len() + PAIR_OVERHEAD;
                 if bytes > self.bytes_max && !batch.is_empty() {
                     return Some(batch);
@@ -64,7 +70,8 @@ fn wanted(request: &RestoreFileRequest, mut pairs: Vec<Pair>) -> Vec<Pair> {
             return false;
         };
         if request.prefix != request.new_prefix {
-            // Backups of older releases have such keys, and no other prefix fits them.
+            // Backups from older releases contain internal keys, which cannot be moved to another
+            // prefix.
             if is_internal(family, &pair.key) {
                 return false;
             }

@@ -16,7 +16,8 @@ use crate::space::Space;
 use crate::value::StoredValue;
 use crate::versions::Shown;
 
-/// An ordinary write restores expiry as a time to live, which begins when it is applied.
+/// Tolerance for comparing expiries. An ordinary write restores an expiry as a time to live, which
+/// starts only when the write is applied.
 const EXPIRY_SLACK_MS: u64 = BATCH_TIME_MAX.as_millis() as u64;
 
 impl Calls {
@@ -64,7 +65,7 @@ impl Calls {
     }
 }
 
-/// The newest committed values of the keys.
+/// Returns the newest committed value of each pair's key.
 pub(super) fn look_up(
     view: &View<'_>,
     family: Family,

@@ -1,4 +1,4 @@
-//! Writes the files of a region, at a pace that leaves the processors to the clients.
+//! Writes a region's backup files, throttled so that clients keep most of the CPU.
 
 use std::mem::take;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::service::call::{Call, Destination};
 use crate::service::{Calls, Failed};
 use crate::space;
 
-/// How long the snapshot of a region may take, with its locks.
+/// Timeout for taking a region's snapshot, including the handling of its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A backup takes one part in so many of a busy store's processors: the more writes, the less.
+/// A backup uses 1/N of a busy store's CPU. N grows with the write load, between these bounds.
 const PARTS_MIN: f64 = 40.0;
 const PARTS_MAX: f64 = 200.0;
-/// Recent writes on each processor for one such part.
+/// Number of recent writes per processor that increase N by one.
 const WRITES_PER_PART: f64 = 50.0;
-/// A store that has applied so many writes in this second or the last one is busy.
+/// A store is busy if it has applied this many writes in the current and the previous second.
 const BUSY_WRITES: u64 = 100;
 
 impl Call for ExportRegionRequest {
@@ -113,10 +113,10 @@ impl Calls {
     }
 }
 
-/// Rests between the turns of an export while the store is busy.
+/// Throttles an export by sleeping between its turns while the store is busy.
 struct Pace<'a> {
     platform: &'a dyn Platform,
-    /// The engine's sequence at the beginning of the last second and of this one.
+    /// The engine's sequence number at the start of the previous and of the current second.
     sequences: [u64; 2],
     second_begun: Duration,
     processors: f64,

@@ -1,7 +1,8 @@
-//! Restores pairs as finished tables.
+//! Restores pairs by ingesting prebuilt tables.
 //!
-//! The leader builds a table once, and a log entry carries it to the replicas, which write it to a file as it is. So
-//! it is ordered with all other writes, and splits, snapshots and replays need to know nothing about it.
+//! The leader builds a table once, and a log entry carries it to the replicas, which write it to a
+//! file unchanged. The ingest is therefore ordered with all other writes, and splits, snapshots and
+//! replays need no special handling.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::value::{PlacementTime, StoredValue};
 type Records = Vec<(Bytes, Bytes)>;
 
 impl Calls {
-    /// Returns whether the region took the pairs.
+    /// Ingests the pairs as tables, and returns whether the region accepted them.
     pub(super) async fn ingest_pairs(
         &self,
         to: &Destination,
@@ -33,7 +34,7 @@ impl Calls {
         existing: Existing,
         pairs: Arc<[Pair]>,
     ) -> Result<bool, Failed> {
-        // A table of versions never replaces one.
+        // Ingesting a table of versions never replaces an existing version.
         let is_careful = existing == Existing::Kept && family != Family::Transactional;
         let (operation, version): (fn(_) -> _, _) = match is_careful {
             true => (Operation::IngestNew, Operation::INGEST_NEW_FROM),
@@ -135,7 +136,7 @@ fn values(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
         .collect()
 }
 
-/// The records that a one-phase commit of new keys writes.
+/// Returns the records that a one-phase commit of new keys would write.
 fn versions(pairs: &[Pair], start: Timestamp, commit: Timestamp) -> Vec<Records> {
     let (mut bodies, mut versions) = (Records::new(), Records::new());
     for pair in pairs {

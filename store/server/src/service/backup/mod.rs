@@ -1,8 +1,9 @@
 //! A leader's part in backups, which `tinykv-backup` coordinates.
 //!
-//! `source` takes the snapshot of a region, or `moment` those of all. `export` writes its `pairs` into files.
-//! `restore` is the way back: it reads `batches`, to `compare` them or to `ingest` them, and where a region refuses a
-//! table, to `overwrite` key by key.
+//! `source` takes a snapshot of one region, and `moment` takes one of all regions. `export` writes
+//! a snapshot's `pairs` to files. `restore` reads `batches` from a file, and either `compare`s them
+//! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
+//! ordinary writes.
 
 mod add;
 mod batches;

@@ -1,7 +1,8 @@
 //! A store's part in a [`tinykv_backup::Moment`].
 //!
-//! The snapshots are what a crash of all stores could have left. A transaction on raw keys of several regions may be
-//! half done in them; it counts as a whole if any snapshot has its record as committed.
+//! Together, the snapshots form a state that a crash of all stores could have left. A cross-region
+//! transaction on raw keys may be half applied in them. It is included in full if any snapshot has
+//! its record as committed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +31,10 @@ use crate::service::{Calls, Failed, region_to_proto};
 use crate::space::Space;
 use crate::versions::KeyRange;
 
-/// A pause ends by itself after this time, and the moment fails.
+/// Maximum duration of a write pause. After that, writes resume and the moment fails.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
-/// How long a moment is kept after its last step.
+/// Time for which a moment is kept after its last step.
 const LIFE: Duration = Duration::from_secs(60);
 
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -44,7 +45,7 @@ const REGIONS_AT_ONCE: usize = 64;
 #[derive(Debug, Default)]
 pub(in crate::service) struct Moments {
     all: Mutex<BTreeMap<u64, Moment>>,
-    /// Spares writes the lock. Changed under it.
+    /// Lets writes skip the lock when no pause is active. Modified only while holding that lock.
     may_pause: AtomicBool,
 }
 
@@ -53,13 +54,13 @@ struct Moment {
     ends: Duration,
     pauses_transactions: bool,
     paused_at: Option<Duration>,
-    /// The regions that were led here before the pause.
+    /// The regions that this store led before the pause.
     led: Vec<(Target, Stamp)>,
     sources: BTreeMap<GroupId, Source>,
 }
 
 impl Calls {
-    /// Takes a step.
+    /// Executes one step of a moment.
     pub(crate) async fn moment(&self, request: MomentRequest) -> Result<MomentResponse, Status> {
         let (id, version, moments) = (
             request.moment,
@@ -87,7 +88,7 @@ impl Calls {
         })
     }
 
-    /// Lets go of the moments whose coordinators have died.
+    /// Drops expired moments, whose coordinators have presumably crashed.
     pub(crate) fn expire_moments(&self) {
         let now = self.shared.platform.now();
         self.shared
@@ -97,7 +98,7 @@ impl Calls {
             .retain(|_, moment| now < moment.ends);
     }
 
-    /// The snapshot of a moment, and the regions that were led here.
+    /// Returns a moment's snapshot and the regions that this store led in it.
     pub(crate) fn captured(&self, id: u64) -> Option<(Snapshot, Vec<Region>)> {
         let sources = self.with_moment(id, |moment| moment.sources.clone()).ok()?;
         let any = sources
@@ -133,7 +134,8 @@ impl Calls {
         }
     }
 
-    /// A region of a moment, with what committed transactions on raw keys have yet to write.
+    /// Returns a region's snapshot in a moment, including the pending writes of committed
+    /// transactions on raw keys.
     pub(super) async fn captured_source(
         &self,
         id: u64,
@@ -184,7 +186,7 @@ impl Calls {
             .await?;
         let mut all = self.shared.moments.all.lock();
         if all.len() >= MOMENTS_MAX {
-            return Err(busy("too many backups and clones are under way"));
+            return Err(busy("too many backups and clones are in progress"));
         }
         let pauses_transactions = version == Timestamp::ZERO;
         all.insert(
@@ -238,7 +240,7 @@ impl Calls {
         self.on_pool(move || describe(&sources, pause)).await
     }
 
-    /// Makes sure that the region is led here and that everything committed is applied.
+    /// Confirms that this store leads the region and has applied all committed entries.
     async fn confirm(&self, to: &Destination) -> Result<Region, Failed> {
         let region = |view: &View<'_>| Ok(view.region.clone());
         self.read(
@@ -301,7 +303,7 @@ fn busy(reason: &'static str) -> Failed {
 
 fn gone() -> Failed {
     tinykv_backup::Error::Refused(
-        "it has lost the snapshot of the moment, as in a restart: try again".to_owned(),
+        "the store has lost its snapshot, possibly in a restart: try again".to_owned(),
     )
     .into()
 }

@@ -1,4 +1,5 @@
-//! Restores pairs by ordinary writes, which wait for locks and keep replaced versions for their readers.
+//! Restores pairs with ordinary writes, which wait for locks and keep replaced versions for their
+//! readers.
 
 use bytes::Bytes;
 use tinykv_proto::backup::Pair;
@@ -65,7 +66,7 @@ impl Calls {
         {
             Ok(Answer::Committed(_)) => return Ok(()),
             Err(Some(Refusal::Locked { lock, .. })) => {
-                // The fate of a pessimistic lock is looked up when it is resolved.
+                // The status of a pessimistic transaction is checked when its lock is resolved.
                 let commit = match lock.for_update {
                     Timestamp::ZERO => self.commit_of(to, lock, Timestamp::ZERO).await?,
                     _ => None,

@@ -18,28 +18,28 @@ use crate::space;
 use crate::value::{PlacementTime, StoredValue, ValueError};
 use crate::versions::Shown;
 
-/// Bytes that are read in one turn on a thread of the pool.
+/// Bytes read in one turn on a pool thread.
 const TURN_BYTES: usize = 1 << 20;
 
-/// An engine key and its record; `None`: it is about to be removed.
+/// An engine key and its record, or `None` if the record's removal is pending.
 type Record = (Bytes, Option<Bytes>);
 
-/// See the module.
+/// An iterator over the pairs of one key family in a region's snapshot.
 pub(super) struct Pairs {
     source: Source,
     family: Family,
     reader: Reader,
     region_time: PlacementTime,
     stored: Iter,
-    /// Whether `stored` stands at a record.
+    /// Whether `stored` is positioned at a record.
     has_stored: bool,
     pending: VecDeque<Record>,
-    /// Whether a version was left out for being too new.
+    /// Whether a version was skipped because it is newer than the backup's timestamp.
     pub(super) has_later: bool,
 }
 
 impl Pairs {
-    /// `None` if no key of the family can lie within the bounds.
+    /// Creates the iterator, or returns `None` if the bounds cannot contain a key of the family.
     pub(super) fn new(
         source: Source,
         bounds: &Bounds<'_>,
@@ -79,7 +79,7 @@ impl Pairs {
         !self.has_stored && self.pending.is_empty()
     }
 
-    /// Adds some pairs to a file.
+    /// Adds the next pairs to a file, up to the limit of one turn.
     pub(super) fn turn(&mut self, writer: &mut Writer) -> Result<(), Unanswered> {
         let mut bytes = 0;
         while bytes < TURN_BYTES

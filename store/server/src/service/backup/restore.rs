@@ -1,4 +1,4 @@
-//! Brings the pairs of a file into a region, or compares them with it.
+//! Restores the pairs of a backup file into a region, or compares them with it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,22 +18,22 @@ use crate::service::{Calls, Failed};
 use crate::space::{self, Space};
 use crate::value::PlacementTime;
 
-/// How long one read or write may take.
+/// Timeout for one read or write.
 pub(super) const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
-/// A call ends after this time, so that its caller sees progress.
+/// Time after which a call returns, so that its caller sees progress.
 const CALL_TIME: Duration = Duration::from_secs(20);
 
-/// The fate of a key that has a value when the restore reaches it.
+/// The treatment of a key that already has a value when the restore reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
     Replaced,
     Kept,
 }
 
-/// How far a call has come, however it ends.
+/// The progress of a call, kept even if the call fails.
 #[derive(Default)]
 struct Progress {
-    /// Of the pairs before `resume_key`.
+    /// The totals for the pairs before `resume_key`.
     tally: Tally,
     resume_key: Bytes,
 }
@@ -55,7 +55,7 @@ impl Call for RestoreFileRequest {
     ) -> Result<RestoreFileResponse, Failed> {
         let mut progress = Progress::default();
         match Box::pin(calls.restore(Arc::new(self), deadline, &mut progress)).await {
-            // The caller meets the error again when it goes on.
+            // Report the progress instead. The caller gets the error again when it resumes.
             Err(Failed::Region(_)) if progress.tally.keys > 0 => {}
             outcome => outcome?,
         }
@@ -187,7 +187,8 @@ impl Calls {
         }
     }
 
-    /// Waits while the store is busy, which spares the caller another download.
+    /// Retries a write while the store is busy, so that the caller need not have the file
+    /// downloaded again.
     async fn until_admitted<T, F: Future<Output = Result<T, Failed>>>(
         &self,
         to: &Destination,

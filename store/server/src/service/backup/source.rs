@@ -1,4 +1,5 @@
-//! The snapshot of a region that a backup reads, with the fates of the transactions that have locks in it.
+//! The region snapshot that a backup reads, with the outcomes of the transactions that hold locks
+//! in it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,14 +32,16 @@ pub(super) const LOCKED: RegionError = RegionError::Busy {
     wait: LOCK_WAIT,
 };
 
-/// See the module.
+/// A region's snapshot, prepared for a backup.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) snapshot: Snapshot,
     pub(super) region: Region,
-    /// The state in the snapshot, if that is known and decides the contents alone.
+    /// The term and applied index of the snapshot, if they are known and fully determine its
+    /// contents.
     pub(super) stamp: Option<Stamp>,
-    /// By engine key: the records that committed transactions have yet to write (`None`: to remove).
+    /// The records that committed transactions have yet to write, by engine key. `None` is a
+    /// pending removal.
     pub(super) pending: BTreeMap<Bytes, Option<Bytes>>,
 }
 
@@ -53,7 +56,7 @@ impl Source {
         }
     }
 
-    /// All records of a kind, by their users' keys.
+    /// Returns all records of one kind, with their user keys.
     pub(super) fn records<T, E: Into<ValueError>>(
         &self,
         kind: Kind,
@@ -70,7 +73,7 @@ impl Source {
 }
 
 impl Calls {
-    /// A new snapshot in which no raw key is locked.
+    /// Takes a new snapshot in which no raw key is locked.
     pub(super) async fn source(
         &self,
         to: &Destination,
@@ -118,7 +121,7 @@ impl Calls {
         })
     }
 
-    /// Finds the locks whose transactions are committed at `version`.
+    /// Adds the pending writes of locks whose transactions committed at or before `version`.
     pub(super) async fn settle(
         &self,
         to: &Destination,
@@ -174,7 +177,8 @@ impl Calls {
         Ok(source)
     }
 
-    /// When the transaction of a lock was committed; `None`: never, or later than a reader at `version` that is not zero.
+    /// Returns the commit timestamp of a lock's transaction. Returns `None` if it was rolled back,
+    /// or if `version` is non-zero and the transaction can only commit after it.
     pub(super) async fn commit_of(
         &self,
         to: &Destination,
@@ -198,7 +202,7 @@ impl Calls {
             else {
                 break;
             };
-            // It may have been committed; a newer snapshot will say.
+            // The transaction may have committed. A retry with a newer snapshot will show it.
             if status.forgotten {
                 break;
             }

@@ -1,4 +1,4 @@
-//! One call of a stream of calls.
+//! Executes one call from a `BatchCommands` stream.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use tonic::Code;
 use super::super::call::Call;
 use super::super::{Calls, Told};
 
-/// Longest time a call that does nothing takes.
+/// Maximum delay that an `Empty` call may request.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Calls {
-    /// Carries out one call; the answer has the same number. `None` for no call at all.
+    /// Executes one call and returns a response of the same type, or `None` if there is no call.
     pub(super) async fn carry_out(&self, asked: Asked) -> Option<Answer> {
         Some(match asked {
             Asked::Get(request) => Answer::Get(self.respond_on_stream(request).await),
@@ -81,17 +81,17 @@ impl Calls {
         })
     }
 
-    /// What the store cannot read at all is told as a region error: a status would end the stream for all
-    /// calls on it.
+    /// Serves a call and converts a failure status, such as unreadable data, into an error in the
+    /// response. A status would end the stream for all calls on it.
     ///
-    /// Boxed, so that a get does not carry and copy the state of the largest call.
+    /// The future is boxed, so that a get does not carry and copy the state of the largest call.
     fn respond_on_stream<C: Call>(&self, call: C) -> impl Future<Output = C::Response> {
         Box::pin(self.answer(call)).unwrap_or_else(|status| {
             if matches!(
                 status.code(),
                 Code::PermissionDenied | Code::Unauthenticated
             ) {
-                // Clients would repeat the call after a region error.
+                // Return no region error, because clients would retry the call.
                 return C::Response::from(Told {
                     region_error: None,
                     text: status.message().to_owned(),
@@ -108,11 +108,11 @@ impl Calls {
     }
 }
 
-/// What a call that is not served is told. It is no region error: clients repeat calls that fail with one they
-/// do not know.
+/// The error text for an unsupported call. It is not sent as a region error, because clients retry
+/// on region errors they do not recognize.
 const UNSERVED: &str = "this store serves raw calls and transactions; this call is not served";
 
-/// The answer to a call that is not served, of the same number.
+/// Builds the error response for an unsupported call, of the same type as the request.
 fn unserved(asked: &Asked) -> Option<Answer> {
     let told = || kvrpcpb::KeyError {
         abort: UNSERVED.to_owned(),

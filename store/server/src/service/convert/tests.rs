@@ -1,4 +1,4 @@
-//! Each error carries what its client needs, in the view of its asker.
+//! Each error carries the details that its client needs, in that client's view of the keys.
 
 use std::time::Duration;
 
