@@ -1,49 +1,54 @@
-//! What a group is told when it starts: its settings and its recovered state.
+//! The inputs for starting a group: its settings and its recovered state.
 
 use std::time::Duration;
 
 use crate::types::{Configuration, Entry, EntryId, HardState, LogIndex, PeerId, TermStart};
 
-/// Settings of one group. Every peer of a group should have the same, `vote_hold` above all.
+/// Settings of one group. All peers of a group should use the same values, especially for
+/// `vote_hold`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This peer.
+    /// This peer's id.
     pub id: PeerId,
-    /// Shortest election timeout in ticks; also the interval of check-quorum and the time a leader
-    /// transfer may take.
+    /// Minimum election timeout in ticks. Also the check-quorum interval and the timeout of a
+    /// leader transfer.
     pub election_ticks_min: u32,
-    /// Election timeouts are drawn from `election_ticks_min..election_ticks_max`.
+    /// Election timeouts are chosen at random from `election_ticks_min..election_ticks_max`.
     pub election_ticks_max: u32,
-    /// Ticks between heartbeats to a peer that gets no other message.
+    /// Ticks between heartbeats to a peer that receives no other messages.
     pub heartbeat_ticks: u32,
-    /// Bytes of entries in one append (a single larger entry travels alone).
+    /// Maximum bytes of entries in one append. A larger entry is sent on its own.
     pub append_bytes_max: usize,
-    /// Bytes of entries sent to one peer and not acknowledged; at the limit nothing is sent.
+    /// Maximum bytes of unacknowledged entries per peer. Sending pauses at the limit.
     pub in_flight_bytes_max: usize,
-    /// Appends sent to one peer and not acknowledged; at the limit nothing is sent.
+    /// Maximum number of unacknowledged appends per peer. Sending pauses at the limit.
     pub in_flight_messages_max: usize,
-    /// Bytes proposed by this leader and not committed; over it [`propose`](crate::Raft::propose)
-    /// answers `Busy`. A single larger entry is taken when nothing else is uncommitted.
+    /// Maximum bytes that this leader has proposed but not committed. Above it,
+    /// [`propose`](crate::Raft::propose) returns `Busy`. A single larger entry is accepted if
+    /// nothing else is uncommitted.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of the log kept in memory. Entries that are durable and handed out for apply are
-    /// dropped over it; peers that still need them cause a [`Fetch`](crate::Fetch).
+    /// Maximum bytes of the log kept in memory. Above it, entries that are durable and were passed
+    /// to the driver for apply are evicted. A peer that still needs them causes a
+    /// [`Fetch`](crate::Fetch).
     pub memory_bytes_max: usize,
-    /// How long an echo binds the voter: the cluster's *longest* vote hold, for it is also what a
-    /// restarted peer waits. Must exceed `heartbeat_ticks` well, or live leaders are deposed.
+    /// The time for which a voter neither votes nor campaigns after echoing a round. It must be the
+    /// *longest* vote hold in the cluster, because a restarted peer also waits this long. It must
+    /// be well above the heartbeat interval (`heartbeat_ticks`), or live leaders are deposed.
     pub vote_hold: Duration,
-    /// Worst drift of a monotonic clock against real time, in percent, below 100. The lease is
+    /// Maximum drift of a monotonic clock against real time, in percent, below 100. The lease lasts
     /// `vote_hold * (100 - d) / (100 + d)`.
     pub drift_percent: u32,
-    /// When this peer leads.
+    /// This peer's priority for leadership.
     pub leader_priority: LeaderPriority,
-    /// Who proposes to leave a joint configuration.
+    /// The component that proposes leaving a joint configuration.
     pub joint_exit: JointExit,
-    /// Seed of the randomised election timeouts.
+    /// Seed for the randomised election timeouts.
     pub seed: u64,
 }
 
 impl Config {
-    /// The defaults for a tick of 50 ms: election 10 to 20 ticks, heartbeat 2, vote hold 500 ms.
+    /// Returns the defaults for a 50 ms tick: an election timeout of 10 to 20 ticks, a heartbeat
+    /// every 2 ticks and a vote hold of 500 ms.
     pub fn new(id: PeerId, seed: u64) -> Config {
         const KIB: usize = 1 << 10;
         const MIB: usize = 1 << 20;
@@ -65,7 +70,7 @@ impl Config {
         }
     }
 
-    /// Says in one sentence what is wrong with these settings.
+    /// Validates the settings. The error describes the first problem in one sentence.
     pub fn validate(&self) -> Result<(), String> {
         let wrong = |sentence: &str| Err(sentence.to_owned());
         if self.id == PeerId(0) {
@@ -93,40 +98,43 @@ impl Config {
     }
 }
 
-/// When a peer leads beside others that could.
+/// A peer's priority for leadership, relative to the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderPriority {
-    /// Like any other.
+    /// The default priority.
     Normal,
-    /// Only if nobody else does: it campaigns last, declines a leadership that is handed to it, and
-    /// hands its own to each voter that is caught up, once, until one takes it. If it cannot make
-    /// durable what the others commit, it steps down. Its disk is full, for example, or its store is to
-    /// be emptied.
+    /// The peer leads only if no other peer does, for example because its disk is full or its store
+    /// is being drained. It campaigns last and declines leader transfers. As leader, it offers
+    /// leadership once to each caught-up voter until one accepts. It steps down if it cannot
+    /// persist entries that the others have committed.
     Last,
 }
 
-/// Who proposes to leave a joint configuration: a [`MembershipChange`](crate::MembershipChange)
-/// without steps.
+/// The component that proposes leaving a joint configuration, with a
+/// [`MembershipChange`](crate::MembershipChange) that has no steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JointExit {
-    /// The leader's core, with an empty context, as soon as the configuration is in force there.
+    /// The leader's core proposes it, with an empty context, as soon as it has applied the joint
+    /// configuration.
     Automatic,
-    /// The leader's driver, by [`propose_membership`](crate::Raft::propose_membership), also when
-    /// it finds the configuration joint on becoming leader.
+    /// The leader's driver proposes it with
+    /// [`propose_membership`](crate::Raft::propose_membership). This includes a new leader that
+    /// finds a joint configuration in effect.
     ByDriver,
 }
 
-/// Whether this peer may have held votes back that it no longer remembers.
+/// The origin of a peer, which determines whether it must observe a vote hold at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Birth {
-    /// Created just now under an id never used before: there is nothing to forget. A new group
-    /// of one voter campaigns at once.
+    /// Newly created with an id never used before, so no earlier vote hold can exist. A new group
+    /// with a single voter campaigns immediately.
     New,
-    /// Created just now, in a split. Whoever led the range before may hold a lease on it, so this
-    /// peer neither votes nor campaigns until `vote_hold` after `started_at`, but for the candidate
-    /// beside the parent's leader ([`Raft::campaign_first`](crate::Raft::campaign_first)).
+    /// Newly created by a split. The range's previous leader may still hold a lease on it, so this
+    /// peer neither votes nor campaigns until `vote_hold` after `started_at`. The exception is the
+    /// candidate on the store of the parent's leader
+    /// ([`Raft::campaign_first`](crate::Raft::campaign_first)).
     Split,
-    /// It ran before. It neither votes nor campaigns until `vote_hold` after `started_at`.
+    /// Restarted. The peer neither votes nor campaigns until `vote_hold` after `started_at`.
     Restarted,
 }
 
@@ -137,24 +145,25 @@ pub struct Initial {
     pub hard_state: HardState,
     /// The membership at `applied`. Empty for a peer that waits for its first snapshot.
     pub configuration: Configuration,
-    /// The state machine holds everything up to here. At least `truncated.index`.
+    /// The state machine's applied index. At least `truncated.index`.
     pub applied: LogIndex,
-    /// The last entry no longer in the log (of the snapshot, or where it was cut); 0@0 if none.
+    /// The last entry removed from the log by a snapshot or by compaction; 0@0 if none.
     pub truncated: EntryId,
-    /// The runs of the log after `truncated`, ascending. Empty if the log is.
+    /// The runs of same-term entries after `truncated`, ascending. Empty if the log is empty.
     pub terms: Vec<TermStart>,
     /// The last entry of the log; equal to `truncated` if the log is empty.
     pub last: EntryId,
-    /// The newest entries, ending at `last`, as many as the driver has at hand; may be empty.
+    /// The newest entries, ending at `last`: as many as the driver has in memory, possibly none.
     pub tail: Vec<Entry>,
-    /// The monotonic clock at the start.
+    /// The monotonic time at startup.
     pub started_at: Duration,
-    /// New or restarted.
+    /// Whether the peer is new, created by a split, or restarted.
     pub birth: Birth,
 }
 
 impl Initial {
-    /// An empty peer of a new group (or, with an empty configuration, one that awaits a snapshot).
+    /// Returns the empty state of a peer in a new group. With an empty configuration, the peer
+    /// waits for a snapshot.
     pub fn new(configuration: Configuration, started_at: Duration) -> Initial {
         Initial {
             hard_state: HardState::default(),

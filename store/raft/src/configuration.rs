@@ -1,18 +1,20 @@
-//! What a change of membership makes of a configuration: one step at once, several through a joint
-//! configuration (Raft §4.3).
+//! Applies membership changes to a configuration. A single step takes effect directly; several
+//! steps go through a joint configuration (Raft §4.3).
 
 use crate::types::{Configuration, MembershipChange, MembershipStep, PeerId};
 
-/// Steps of one change; beyond it a change is refused.
+/// Maximum number of steps in one change. A larger change is rejected.
 const STEPS_MAX: usize = 64;
 
 impl Configuration {
-    /// Whether both an incoming and an outgoing majority must agree.
+    /// Returns whether the configuration is joint, so that both the incoming and the outgoing
+    /// majority must agree.
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()
     }
 
-    /// What this change would make of the configuration, or why it is not allowed.
+    /// Returns the configuration that would result from `change`, or the reason the change is not
+    /// allowed.
     pub(crate) fn after(&self, change: &MembershipChange) -> Result<Configuration, &'static str> {
         change.check()?;
         if self.is_joint() && !change.steps.is_empty() {
@@ -28,8 +30,8 @@ impl Configuration {
         Ok(after)
     }
 
-    /// The configuration after a committed change. One without steps leaves a joint configuration,
-    /// and else changes nothing.
+    /// Returns the configuration after a committed change. A change without steps leaves a joint
+    /// configuration and has no effect on a simple one.
     pub(crate) fn changed_by(&self, change: &MembershipChange) -> Configuration {
         let mut after = self.clone();
         if change.steps.is_empty() {
@@ -49,8 +51,8 @@ impl Configuration {
         after
     }
 
-    /// Goes on with the voters there were beside those there will be. Of the former, those that
-    /// become learners do so when the joint configuration is left: nobody is both at once.
+    /// Enters a joint configuration of the old and the new voters. Demoted voters become learners
+    /// only when it is left, so that no peer is both a voter and a learner.
     fn enter(&mut self, before: &Configuration) {
         self.voters_outgoing.clone_from(&before.voters);
         let is_demoted = |peer: &PeerId| before.voters.contains(peer);
@@ -78,7 +80,7 @@ impl Configuration {
         }
     }
 
-    /// Whether the sets are what a group can come to.
+    /// Checks that the sets form a valid configuration.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         if self.voters.is_empty() {
             return Err("a configuration without voters");
@@ -89,14 +91,14 @@ impl Configuration {
         }
         let mut next = self.learners_next.iter();
         if next.any(|peer| !self.voters_outgoing.contains(peer) || self.voters.contains(peer)) {
-            return Err("a learner to be that is no outgoing voter");
+            return Err("a future learner is not an outgoing voter");
         }
         Ok(())
     }
 }
 
 impl MembershipChange {
-    /// Whether a correct leader can propose this at all, whatever is in force.
+    /// Checks that the change is well formed, regardless of the current configuration.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         if self.steps.len() > STEPS_MAX {
             return Err("too many steps in one change");
@@ -115,7 +117,7 @@ impl MembershipChange {
 }
 
 impl MembershipStep {
-    /// The peer it is about.
+    /// Returns the peer that this step affects.
     pub fn peer(&self) -> PeerId {
         match self {
             MembershipStep::AddVoter(peer)

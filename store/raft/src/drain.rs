@@ -1,4 +1,4 @@
-//! What comes out: everything that waits, gathered into one [`Ready`].
+//! Collects all pending output into one [`Ready`]. One such collection is called a drain.
 
 use std::mem;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::ready::{Fetch, FetchPurpose, LeadershipChange, Ready, ReadyNumber};
 use crate::types::{Entry, HardState};
 
 impl Raft {
-    /// What is to be done now; `None` if nothing. Drains everything.
+    /// Drains all pending work into a `Ready`, or returns `None` if there is none.
     pub fn ready(&mut self, now: Duration) -> Option<Ready> {
         self.observe(now);
         if matches!(self.role_state, RoleState::Leader(_)) {
@@ -48,7 +48,7 @@ impl Raft {
         Some(ready)
     }
 
-    /// All Readys up to `number` are durable here.
+    /// Records that all Readys up to `number` are durable on this peer.
     pub fn on_persisted(&mut self, number: ReadyNumber) {
         self.persistence.finish(number);
         match self.role_state {
@@ -58,8 +58,8 @@ impl Raft {
         }
     }
 
-    /// What must be written: term and vote when they changed, new entries, a snapshot; the commit
-    /// index goes along with any of them.
+    /// Adds the pending writes to `ready`: a changed term or vote, new entries and a snapshot. The
+    /// commit index is written along with any of them.
     fn drain_writes(&mut self, ready: &mut Ready) {
         let written = self.persistence.written();
         let last = self.log.last().index;
@@ -79,8 +79,8 @@ impl Raft {
         }
     }
 
-    /// Nothing leaves before the term it is said in is durable; acknowledgements wait for
-    /// everything that is being written.
+    /// Sorts pending messages into `send` and `send_after_persist`. No message is sent before its
+    /// term is durable, and acknowledgements wait for all writes in progress.
     fn drain_messages(&mut self, ready: &mut Ready) {
         let is_term_durable = self.persistence.is_vote_durable(self.term, self.vote);
         let is_all_durable = self.persistence.is_idle() && !ready.must_sync;
@@ -99,7 +99,8 @@ impl Raft {
             .for_each(&mut sort);
     }
 
-    /// Entries to apply: committed, durable here, and not handed out before.
+    /// Returns the next entries to apply: committed, locally durable and not yet passed to the
+    /// driver.
     fn drain_committed(&mut self) -> Vec<Entry> {
         let from = self.log.handed().next();
         let durable = match planted(Mutant::OwnEntryBeforeFsync) {
@@ -119,7 +120,7 @@ impl Raft {
         if let Some(last) = entries.last() {
             self.log.set_handed(last.id.index);
         } else if !self.outbox.is_fetching && self.log.applied() == self.log.handed() {
-            // One piece at a time, so that a long catch-up does not fill the memory.
+            // Fetch one batch at a time, so that a long catch-up does not exhaust memory.
             self.outbox.is_fetching = true;
             self.outbox.fetch.push(Fetch {
                 purpose: FetchPurpose::Apply,

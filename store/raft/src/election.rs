@@ -1,4 +1,4 @@
-//! Elections: who may campaign, who may vote, and what a vote hold forbids.
+//! Elections: the rules for campaigning and voting, and the restrictions of a vote hold.
 
 use std::time::Duration;
 
@@ -15,9 +15,10 @@ use crate::raft::{Campaign, Raft, RoleState, Wait};
 use crate::types::{EntryId, Payload, PeerId, Term};
 
 impl Raft {
-    /// How long a vote hold still forbids to vote or campaign; `None` if it does not. A token
-    /// lifts a vote hold made up to its round, but never one that was forgotten in a restart. The
-    /// first candidate of a range lifts what a new child owes the parent's leader.
+    /// Returns the remaining time for which a vote hold forbids voting and campaigning, or `None`
+    /// if no hold applies. A transfer token lifts holds up to its round, but never the hold that
+    /// follows a restart. `is_first` lifts the hold that protects the parent leader's lease after a
+    /// split.
     fn bound_for(&self, token: Option<TransferToken>, is_first: bool) -> Option<Duration> {
         let by_restart = self.restart_until.saturating_sub(self.now);
         let by_birth = if is_first {
@@ -41,8 +42,8 @@ impl Raft {
         (bound > Duration::ZERO).then_some(bound)
     }
 
-    /// Echoing the round binds this peer; returns what to echo. A vote hold longer than a restart
-    /// would keep is not given.
+    /// Starts a vote hold for `round` and returns the `seq` to echo. Returns 0 without a hold if
+    /// the requested hold is longer than this peer would observe after a restart.
     pub(crate) fn hold_votes(&mut self, round: HeartbeatRound) -> Seq {
         if round.vote_hold > self.config.vote_hold {
             return Seq(0);
@@ -59,8 +60,8 @@ impl Raft {
         round.seq
     }
 
-    /// A committed change that is not applied here makes the own configuration too old to count
-    /// votes by (R8).
+    /// Returns whether a committed membership change may still be unapplied on this peer. If so,
+    /// its configuration is too stale for counting votes (R8).
     fn has_unapplied_membership(&self) -> bool {
         let (applied, commit) = (self.log.applied(), self.log.commit());
         let is_seen = self
@@ -74,7 +75,7 @@ impl Raft {
         self.configuration.is_voter(self.config.id) && self.installing.is_none()
     }
 
-    /// Campaigns now, or as soon as what forbids it is over.
+    /// Campaigns immediately, or as soon as nothing forbids it.
     pub(crate) fn try_campaign(&mut self) {
         self.begin_campaign(false);
     }
@@ -82,8 +83,8 @@ impl Raft {
     pub(crate) fn begin_campaign(&mut self, is_first: bool) {
         self.change_role(RoleState::Follower);
         if !self.may_campaign() {
-            // Neither does a learner, or a peer that was removed, hear of a leader any more; its
-            // driver has to know that, to ask around.
+            // A learner or a removed peer has lost contact with the leader too. Its driver needs to
+            // know, so that it can query the other peers.
             self.leader = None;
             return;
         }
@@ -93,7 +94,7 @@ impl Raft {
         }
         let is_alone = self.configuration.is_only_voter(self.config.id);
         if let Some(bound) = self.bound_for(None, is_first) {
-            // Others were bound by the same round; whoever asks first should be alone.
+            // The same round bound the other peers. Add jitter so that one candidate starts alone.
             let spread = if is_alone {
                 Duration::ZERO
             } else {
@@ -116,7 +117,7 @@ impl Raft {
         self.ask_for_votes(VoteKind::PreVote, None, is_first);
     }
 
-    /// Becomes a candidate of the next term.
+    /// Becomes a candidate in the next term.
     fn stand(&mut self, token: Option<TransferToken>, is_first: bool) {
         self.enter(Term(self.term.0 + 1));
         self.vote = Some(self.config.id);
@@ -163,7 +164,7 @@ impl Raft {
             ));
         }
         let refusal = self.judge(from, request);
-        // A candidate does not hear this leader, which slept.
+        // The candidate has not heard from this leader, which may be hibernating.
         self.wake_leader();
         match (refusal, request.kind) {
             (None, VoteKind::Vote) => {
@@ -189,8 +190,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Who grants a pre-vote lets its candidate go first: two that stand in the same term only take
-    /// votes from each other.
+    /// Delays this peer's own campaign after it grants a pre-vote. Two candidates in the same term
+    /// would only split the vote.
     fn give_way(&mut self) {
         if let Some(at) = self.wake_at {
             self.wake_at = Some(at.max(self.now + self.spread_max()));
@@ -199,7 +200,8 @@ impl Raft {
         self.elapsed = self.elapsed.min(self.timeout.saturating_sub(ticks));
     }
 
-    /// Time enough for an election among peers that are well, and little against a vote hold.
+    /// Returns the maximum campaign jitter: enough for an election among healthy peers, but short
+    /// compared with a vote hold.
     fn spread_max(&self) -> Duration {
         self.config.vote_hold / 5
     }
@@ -209,7 +211,8 @@ impl Raft {
         self.spread_max() * self.prng.between(0, STEPS) / STEPS
     }
 
-    /// Whether to refuse the vote; enters the term of a vote that no vote hold forbids.
+    /// Returns the reason to refuse the vote, if any. For a real vote that no vote hold forbids,
+    /// also advances to the candidate's term.
     fn judge(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
         if let Some(bound) = self.bound_for(request.token, request.first) {
             return Some(Refusal::Promised(bound));
@@ -252,7 +255,7 @@ impl Raft {
         self.learn_commit(reply.commit);
         let (now, limit) = (self.now, self.config.vote_hold);
         let next = Term(self.term.0 + 1);
-        // A pre-candidate may have stood in its term before: late votes answer another question.
+        // Ignore late replies: a pre-candidate may have been a candidate in this term earlier.
         let campaign = match (&mut self.role_state, reply.kind) {
             (RoleState::PreCandidate(it), VoteKind::PreVote) if reply.campaign == next => it,
             (RoleState::Candidate(it), VoteKind::Vote) if reply.campaign == self.term => it,
@@ -263,15 +266,15 @@ impl Raft {
             let at = now + bound.min(limit);
             campaign.retry_at = Some(campaign.retry_at.map_or(at, |earlier| earlier.min(at)));
         }
-        // Somebody may never answer: the retry does not wait until the campaign is lost.
+        // Schedule the retry before the campaign is lost, because some voters may never reply.
         self.wake_at = campaign.retry_at;
         self.count_votes();
         Ok(())
     }
 
-    /// What is committed stays so, whoever says it: another group's log may know it as well (a merge).
-    /// Of an entry that is not in the log nothing is learnt. A campaign ends if it turns out that its
-    /// votes were counted by a configuration that is over.
+    /// Raises the commit index to `commit`, which may come from any source, including another
+    /// group's log during a merge. Has no effect if the entry is not in this peer's log. Ends a
+    /// campaign if this reveals that its votes were counted with a stale configuration.
     pub fn learn_commit(&mut self, commit: EntryId) {
         let is_leader = matches!(self.role_state, RoleState::Leader(_));
         if is_leader || self.log.term(commit.index) != Some(commit.term) {
@@ -284,7 +287,7 @@ impl Raft {
         }
     }
 
-    /// Moves on if the election is decided.
+    /// Counts the votes and changes role if the election is decided.
     pub(crate) fn count_votes(&mut self) {
         let is_own_durable = self.persistence.is_vote_durable(self.term, self.vote);
         let (campaign, is_real) = match &mut self.role_state {
@@ -293,8 +296,8 @@ impl Raft {
             RoleState::Follower | RoleState::Leader(_) => return,
         };
         if is_real {
-            // The others' grants can overtake the notice that the own vote is durable; nobody
-            // leads a term that it might vote in again (section 5.2, D1).
+            // Other peers' votes can arrive before this peer's own vote is durable. It must not
+            // lead a term in which it could vote again after a crash (section 5.2, D1).
             if !is_own_durable {
                 return;
             }
@@ -312,7 +315,7 @@ impl Raft {
         }
     }
 
-    /// Becomes the leader of the term.
+    /// Becomes the leader of the current term.
     fn lead(&mut self) {
         assert!(
             self.persistence
@@ -327,10 +330,10 @@ impl Raft {
         self.append_own(Payload::Empty);
     }
 
-    /// Enters a later term as a follower, its leader not known yet.
+    /// Advances to a later term as a follower with no known leader.
     pub(crate) fn enter(&mut self, term: Term) {
         assert!(term > self.term, "term {term} after term {}", self.term);
-        // What waits for the disk was said in an older term and is moot.
+        // Messages still waiting for the disk belong to an older term and are obsolete.
         self.outbox.messages.retain(|(_, wait)| *wait == Wait::No);
         self.term = term;
         self.vote = None;
@@ -341,13 +344,13 @@ impl Raft {
         }
     }
 
-    /// Steps down, in the same term.
+    /// Steps down to follower in the same term.
     pub(crate) fn step_down(&mut self) {
         self.change_role(RoleState::Follower);
         self.leader = None;
     }
 
-    /// Heard from the leader of `term`, which is not older than the own.
+    /// Follows `leader` after a message from it. `term` must not be older than this peer's term.
     pub(crate) fn follow(&mut self, leader: PeerId, term: Term) {
         if term > self.term {
             self.enter(term);
@@ -361,7 +364,7 @@ impl Raft {
         self.wake_at = None;
     }
 
-    /// The leader hands its leadership over.
+    /// Handles the leader's request to take over leadership.
     pub(crate) fn on_timeout_now(
         &mut self,
         from: PeerId,
@@ -383,8 +386,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Stands for election as the leader wished, once every change is applied that is known to be
-    /// committed; not if a later round has bound this peer again.
+    /// Starts the election requested by `TimeoutNow`, once all membership changes known to be
+    /// committed are applied. Drops the request if a later round has renewed this peer's vote hold.
     pub(crate) fn follow_summons(&mut self) {
         if self.has_unapplied_membership() {
             return;

@@ -1,126 +1,127 @@
-//! Why the core refuses something. Each variant is a choice of the caller's.
+//! Errors returned by the core. Each variant calls for a different reaction from the caller.
 
 use thiserror::Error;
 
 use crate::types::{EntryId, PeerId, Term};
 
-/// Why nothing was proposed. Nothing of it is in the log.
+/// The reason a proposal was rejected. Nothing was appended to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// Ask the leader, if known.
+    /// This peer is not the leader. Retry on the leader, if known.
     #[error("not the leader (the leader is {leader:?})")]
     NotLeader {
-        /// The leader of this term as far as known.
+        /// The leader of the current term, if known.
         leader: Option<PeerId>,
     },
-    /// The leader is handing its leadership over; ask again in a moment.
+    /// A leader transfer is in progress. Retry shortly.
     #[error("a leader transfer is under way")]
     Transferring,
-    /// `uncommitted_bytes_max` is reached; ask again later.
+    /// `uncommitted_bytes_max` is reached. Retry later.
     #[error("too many bytes are proposed and not committed")]
     Busy,
     /// An earlier membership change is not applied yet.
     #[error("an earlier membership change is not applied yet")]
     MembershipPending,
-    /// No entry of this term is committed yet (R8); ask again in a moment.
+    /// No entry of this term is committed yet (R8). Retry shortly.
     #[error("the leader has not committed an entry of its term yet")]
     TermNotCommitted,
-    /// The change cannot be made from this configuration.
+    /// The change is not valid for the current configuration.
     #[error("membership change refused: {0}")]
     InvalidChange(&'static str),
 }
 
-/// Why a read was not taken.
+/// The reason a read was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReadError {
-    /// Ask the leader, if known.
+    /// This peer is not the leader. Retry on the leader, if known.
     #[error("not the leader (the leader is {leader:?})")]
     NotLeader {
-        /// The leader of this term as far as known.
+        /// The leader of the current term, if known.
         leader: Option<PeerId>,
     },
-    /// The leader is handing its leadership over; ask again in a moment.
+    /// A leader transfer is in progress. Retry shortly.
     #[error("a leader transfer is under way")]
     Transferring,
-    /// Too many reads wait for confirmation (a leader that lost its quorum).
+    /// Too many reads are waiting for confirmation, typically because the leader lost its quorum.
     #[error("too many reads wait for confirmation")]
     Busy,
 }
 
-/// Why no leader transfer was begun.
+/// The reason a leader transfer was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TransferError {
-    /// Ask the leader, if known.
+    /// This peer is not the leader. Retry on the leader, if known.
     #[error("not the leader (the leader is {leader:?})")]
     NotLeader {
-        /// The leader of this term as far as known.
+        /// The leader of the current term, if known.
         leader: Option<PeerId>,
     },
-    /// The target is no voter (or will be none when a joint configuration is left), or is the leader
-    /// itself.
+    /// The target is the leader itself, is not a voter, or stops being one when the joint
+    /// configuration is left.
     #[error("peer {0} is not another voter of the group")]
     NotAVoter(PeerId),
-    /// A transfer is under way already.
+    /// A transfer is already in progress.
     #[error("a transfer to peer {0} is under way already")]
     Transferring(PeerId),
 }
 
-/// Why a message was not processed. The state is as before; the message is to be dropped, and what
-/// is not [`WrongReceiver`](StepError::WrongReceiver) is worth a warning.
+/// The reason a message was rejected. The state is unchanged and the caller should drop the
+/// message. Every variant except [`WrongReceiver`](StepError::WrongReceiver) deserves a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StepError {
-    /// The message is for somebody else, or claims to come from this peer.
+    /// The message is addressed to another peer, or claims to come from this peer.
     #[error("message from peer {from} to peer {to} does not belong here")]
     WrongReceiver {
-        /// Its sender.
+        /// The sender.
         from: PeerId,
-        /// Its receiver.
+        /// The receiver.
         to: PeerId,
     },
-    /// It contradicts itself.
+    /// The message is internally inconsistent.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    /// Its term is later than any group can have come to since this peer heard of it last.
-    #[error("peer {from} speaks of term {term}, which is absurd after term {here}")]
+    /// The message's term is implausibly far ahead of this peer's term.
+    #[error("peer {from} sent term {term}, implausibly far ahead of local term {here}")]
     AbsurdTerm {
-        /// Its sender.
+        /// The sender.
         from: PeerId,
-        /// The term.
+        /// The message's term.
         term: Term,
-        /// The own term.
+        /// This peer's term.
         here: Term,
     },
-    /// A reply about something that this leader never sent.
-    #[error("peer {from} replies to what was never sent: {what}")]
+    /// The reply refers to a round or to entries that this leader never sent.
+    #[error("peer {from} acknowledged data that was never sent: {what}")]
     NeverSent {
-        /// Its sender.
+        /// The sender.
         from: PeerId,
-        /// What it claims.
+        /// A description of the round or entries that were never sent.
         what: &'static str,
     },
-    /// Two leaders in one term (R1 broken elsewhere).
+    /// Two peers claim to lead the same term (R1 was violated elsewhere).
     #[error("peer {from} claims to lead term {term}, which peer {leader} leads")]
     TwoLeaders {
-        /// Its sender.
+        /// The sender.
         from: PeerId,
-        /// The term.
+        /// The disputed term.
         term: Term,
-        /// Who leads it.
+        /// The known leader of that term.
         leader: PeerId,
     },
-    /// It contradicts an entry committed here (R3 broken elsewhere).
+    /// The message conflicts with an entry committed on this peer (R3 was violated elsewhere).
     #[error("peer {from} sent {received} where {committed} is committed")]
     CommittedConflict {
-        /// Its sender.
+        /// The sender.
         from: PeerId,
-        /// What it sent.
+        /// The entry in the message.
         received: EntryId,
-        /// What is committed here at that index.
+        /// The entry committed on this peer at that index.
         committed: EntryId,
     },
 }
 
-/// A snapshot did not reach the peer; the leader probes it again and may ask for another.
+/// A snapshot did not reach the peer. The leader probes the peer again and may request another
+/// snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the snapshot did not reach the peer")]
 pub struct SnapshotFailed;

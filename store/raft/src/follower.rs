@@ -1,4 +1,4 @@
-//! The receiving end of replication: appends and snapshots.
+//! The follower's side of replication: receiving appends and snapshots.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -7,7 +7,7 @@ use crate::message::{Append, AppendOutcome, AppendReply, MessageBody, Seq};
 use crate::raft::{Raft, RoleState, Wait, is_membership};
 use crate::types::{Entry, EntryId, LogIndex, Payload, PeerId, SnapshotMetadata, Term};
 
-/// Indexes from the network stay below this, far from overflow.
+/// Maximum log index accepted from the network, far below overflow.
 const INDEX_MAX: LogIndex = LogIndex(1 << 62);
 
 impl Raft {
@@ -29,8 +29,8 @@ impl Raft {
         let (outcome, wait) = if self.installing.is_some() {
             (AppendOutcome::Busy, Wait::No)
         } else if self.configuration.voters.is_empty() {
-            // Changes of membership would be applied to nothing, and make of a newcomer the only
-            // voter it knows of.
+            // Applying membership changes to an empty configuration would make a newly added peer
+            // the only known voter.
             (AppendOutcome::NeedsSnapshot, Wait::No)
         } else {
             self.accept(append)
@@ -39,7 +39,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Two leaders in a term cannot be (R1).
+    /// Checks that the term has no other leader (R1).
     fn check_leader(&self, from: PeerId, term: Term) -> Result<(), StepError> {
         match self.leader {
             Some(leader) if term == self.term && leader != from => {
@@ -49,7 +49,8 @@ impl Raft {
         }
     }
 
-    /// What is committed here is in the log of every later leader (R3).
+    /// Checks that the append agrees with the locally committed entries, which every later leader
+    /// must have (R3).
     fn check_committed(&self, from: PeerId, append: &Append) -> Result<(), StepError> {
         let commit = self.log.commit();
         let ids = append.entries.iter().map(|entry| entry.id);
@@ -75,7 +76,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Takes what fits the log, and says how far it agrees with the leader's.
+    /// Appends the entries if they fit the log, and returns how far the log matches the leader's.
     fn accept(&mut self, append: Append) -> (AppendOutcome, Wait) {
         let Append {
             previous,
@@ -138,7 +139,8 @@ impl Raft {
         }
     }
 
-    /// Takes one entry unless it is there; what contradicts it is dropped with all behind it.
+    /// Appends one entry unless it is already present. A conflicting entry is removed together with
+    /// all entries after it.
     fn take(&mut self, entry: Entry) {
         match self.log.term(entry.id.index) {
             Some(term) if term == entry.id.term || planted(Mutant::ConflictKept) => return,
@@ -158,7 +160,7 @@ impl Raft {
         self.unseen_upto = self.unseen_upto.min(from.previous());
     }
 
-    /// Answers the leader; several acknowledgements in one drain become one.
+    /// Replies to the leader. Consecutive acknowledgements in one drain are merged into one.
     fn reply(&mut self, to: PeerId, seq: Seq, outcome: AppendOutcome, wait: Wait) {
         let term = self.term;
         if let AppendOutcome::Accepted { matched: upto, .. } = outcome
@@ -180,7 +182,7 @@ impl Raft {
         );
     }
 
-    /// The data of a snapshot has arrived.
+    /// Handles a snapshot whose data has arrived.
     pub(crate) fn on_snapshot(
         &mut self,
         from: PeerId,
@@ -190,7 +192,7 @@ impl Raft {
         let last = metadata.last;
         if last.index == LogIndex(0) || last.index > INDEX_MAX || last.term > term {
             return Err(StepError::Malformed(
-                "a snapshot that ends where no snapshot can",
+                "a snapshot with an invalid last index or term",
             ));
         }
         metadata
@@ -211,7 +213,7 @@ impl Raft {
         if (last.index <= self.log.commit() || is_in_log)
             && !planted(Mutant::SnapshotOverNewerState)
         {
-            // Nothing that is here may be replaced by less (R9).
+            // A snapshot must never replace newer local state (R9).
             if is_in_log {
                 self.log.raise_commit(last.index);
             }
@@ -236,7 +238,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The snapshot of [`Ready::install`](crate::Ready) is installed and durable.
+    /// Records that the snapshot from [`Ready::install`](crate::Ready) is installed and durable.
     pub fn on_snapshot_installed(&mut self, metadata: &SnapshotMetadata) {
         assert!(
             self.installing.as_ref() == Some(metadata),
@@ -260,14 +262,14 @@ impl Raft {
     }
 }
 
-/// Whether the append can come from a correct leader of this term at all.
+/// Checks that the append is well formed for a leader of `term`.
 fn check_shape(append: &Append, term: Term) -> Result<(), StepError> {
     if append.previous.index > INDEX_MAX || append.entries.len() as u64 > INDEX_MAX.0 {
         return Err(StepError::Malformed("index out of range"));
     }
     let mut last = append.previous;
     if last.index == LogIndex(0) && last.term != Term(0) {
-        return Err(StepError::Malformed("a term before the log"));
+        return Err(StepError::Malformed("a nonzero term at index 0"));
     }
     for entry in &append.entries {
         if entry.id.index != last.index.next() {

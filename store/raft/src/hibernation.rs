@@ -1,14 +1,14 @@
-//! Sleep: a group that has nothing to do costs nothing, no ticks and no messages.
+//! Hibernation: an idle group needs no ticks and sends no messages.
 //!
-//! The drivers decide when, and agree: the leader's asks the others', and each calls
-//! [`Raft::hibernate`], which refuses if there is anything left to do. They also know whether the
-//! leader's store lives, by one heartbeat between two stores instead of one a group; when it does
-//! not, they call [`Raft::campaign`].
+//! The drivers agree when to hibernate: the leader's driver asks the others, and each calls
+//! [`Raft::hibernate`], which refuses if work is pending. The drivers also track whether the
+//! leader's store is alive, with one heartbeat per pair of stores instead of one per group. If it
+//! is not, they call [`Raft::campaign`].
 //!
-//! Sleep is about cost, never about safety: nothing that binds a peer is shortened, and the lease
-//! lapses because no rounds are begun. A sleeping follower refuses votes for one vote hold at a
-//! time, because its leader's silence means nothing. Whatever there is to do wakes: a request of a
-//! client, a message of the leader, a candidate that asks a sleeping leader.
+//! Hibernation saves resources and never affects safety. No vote hold is shortened, and the lease
+//! expires because no new rounds start. A hibernating follower refuses votes, one vote hold at a
+//! time, because its leader's silence does not indicate a failure. Any work wakes the peer: a
+//! client request, a message from the leader, or a vote request to a hibernating leader.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::status::PeerState;
 use crate::types::LogIndex;
 
 impl Raft {
-    /// Whether nothing is left to do here: everything is committed, applied, and durable; for a
-    /// leader, at every peer, as far as it knows.
+    /// Returns whether this peer is idle: all entries are committed, applied and durable. A leader
+    /// also requires that every peer is known to be caught up.
     pub fn may_hibernate(&self) -> bool {
         let last = self.log.last().index;
         let is_settled = self.log.applied() == last
@@ -42,13 +42,13 @@ impl Raft {
         is_settled && is_at_rest && self.log.applied() > LogIndex(0)
     }
 
-    /// Sleeps from now on, if there is nothing left to do; says whether it does. Ticks have no
-    /// effect until something wakes it.
+    /// Starts hibernating if the peer is idle, and returns whether it is hibernating. Ticks have no
+    /// effect until it wakes.
     pub fn hibernate(&mut self) -> bool {
         if !self.hibernating && self.may_hibernate() {
             self.hibernating = true;
             if let RoleState::Leader(lead) = &mut self.role_state {
-                // A call that was due would wake those who were just told to sleep.
+                // A pending heartbeat would wake the followers that were just asked to hibernate.
                 for progress in lead.progress.values_mut() {
                     progress.heartbeat_due = false;
                 }
@@ -57,19 +57,19 @@ impl Raft {
         self.hibernating
     }
 
-    /// Whether it sleeps.
+    /// Returns whether the peer is hibernating.
     pub fn is_hibernating(&self) -> bool {
         self.hibernating
     }
 
-    /// Wakes it, if it sleeps: a leader calls on everybody at once and gives them time to answer, a
-    /// follower gives the leader time to call.
+    /// Wakes the peer if it is hibernating. A leader sends heartbeats immediately and restarts its
+    /// check-quorum interval. A follower restarts its election timeout.
     pub fn wake(&mut self, now: Duration) {
         self.observe(now);
         self.awake();
     }
 
-    /// Something is asked of a leader.
+    /// Wakes the peer if it is the leader, because a request has arrived.
     pub(crate) fn wake_leader(&mut self) {
         if matches!(self.role_state, RoleState::Leader(_)) {
             self.awake();

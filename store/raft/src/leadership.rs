@@ -1,5 +1,5 @@
-//! What only a leader has: the progress of the others, its rounds, reads and transfer. It is one
-//! value that exists exactly as long as the leadership, so nothing of it can survive a step-down.
+//! Leader-only state: the other peers' progress, rounds, pending reads and the transfer. It is a
+//! single value that is dropped on step-down, so none of it outlives the leadership.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,75 +11,78 @@ use crate::progress::Progress;
 use crate::ready::{ReadId, ReadReady};
 use crate::types::{Configuration, LogIndex, PeerId, Term};
 
-/// Rounds whose send time is remembered; beyond it every other one is forgotten, which makes a
-/// lease that is counted from them only shorter.
+/// Maximum number of rounds whose send time is kept. Above it, every second round is dropped, which
+/// can only shorten a lease.
 const ROUNDS_MAX: usize = 64;
 
-/// Reads waiting for confirmation; beyond it reads are refused.
+/// Maximum number of reads waiting for confirmation. Further reads are rejected.
 pub(crate) const READS_MAX: usize = 1 << 16;
 
-/// See the module.
+/// The state of a leader during one term.
 #[derive(Debug)]
 pub(crate) struct Leadership {
-    /// Every peer of the configuration in force but the leader.
+    /// The progress of every other peer in the current configuration.
     pub(crate) progress: BTreeMap<PeerId, Progress>,
-    /// The entry that began this leadership; nothing is read before it is committed, and there is
-    /// no lease before it is applied.
+    /// The index of this leader's first entry. Reads wait until it is committed, and there is no
+    /// lease until it is applied.
     pub(crate) term_start: LogIndex,
     /// No membership change is proposed before this index is applied (R8).
     pub(crate) membership_floor: LogIndex,
-    /// When this is committed, a majority of the configuration in force remembers, even after a
-    /// crash, that what removed anybody before is committed.
+    /// The index that must be committed before removed peers are dismissed. From then on, a
+    /// majority of the current configuration knows, even after a crash, that all earlier removals
+    /// are committed.
     pub(crate) dismissal: LogIndex,
-    /// Bytes of own proposals that are not committed.
+    /// Bytes that this leader has proposed but not committed.
     pub(crate) uncommitted_bytes: usize,
     /// Ticks since the last heartbeats.
     pub(crate) heartbeat_elapsed: u32,
-    /// Ticks since the last check of the quorum.
+    /// Ticks since the last quorum check.
     pub(crate) quorum_elapsed: u32,
-    /// What was durable here when the last check of the quorum found that a reluctant leader lacked
-    /// committed entries.
+    /// The durable index at the last quorum check, if that check found a low-priority leader that
+    /// had not persisted all committed entries.
     pub(crate) behind_at: Option<LogIndex>,
-    /// The peers to which a reluctant leader has offered its leadership.
+    /// The peers to which a low-priority leader has offered leadership.
     pub(crate) offered: BTreeSet<PeerId>,
-    /// The latest run of entries whose commit needs no message of its own.
+    /// The latest range of entries whose commit is not announced in a separate message.
     pub(crate) unhurried: std::ops::Range<LogIndex>,
-    /// The transfer under way.
+    /// The leader transfer in progress.
     pub(crate) transfer: Option<Transfer>,
-    /// The last round begun.
+    /// The most recently started round.
     pub(crate) seq: Seq,
-    /// When rounds were begun, ascending; none older than the confirmed one is needed.
+    /// The start times of rounds, ascending. Rounds older than the confirmed one are dropped.
     rounds: VecDeque<Round>,
-    /// Whether a round was begun in the running drain.
+    /// Whether the current drain has started a round.
     is_round_open: bool,
-    /// `seq` when heartbeats were last due: who has not echoed it gets the next one.
+    /// The value of `seq` when heartbeats were last due. A peer that has not echoed it gets the
+    /// next heartbeat.
     pub(crate) heartbeat_seq: Seq,
     /// The last round that a quorum echoed.
     pub(crate) confirmed: Round,
-    /// Rounds up to here give no lease: a transfer released the voters from them.
+    /// Rounds up to this one grant no lease, because a transfer released the voters from their
+    /// holds.
     lease_floor: Seq,
     /// Reads waiting for confirmation, in order of arrival.
     reads: VecDeque<PendingRead>,
 }
 
-/// One round: everything sent in one drain.
+/// One round: all messages sent in one drain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     pub(crate) seq: Seq,
-    /// When it was begun; `None` if that was forgotten.
+    /// The round's start time, or `None` if it is not known.
     pub(crate) sent_at: Option<Duration>,
 }
 
-/// A leader transfer under way.
+/// A leader transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     pub(crate) target: PeerId,
-    /// Ticks since it began.
+    /// Ticks since the transfer began.
     pub(crate) elapsed: u32,
-    /// Set once the target was told to campaign. From then on no new round is begun, for who
-    /// echoes a later one ignores the token.
+    /// The last round, set once `TimeoutNow` is sent to the target. No new round starts after that,
+    /// because a peer that echoes a later round ignores the token.
     pub(crate) released: Option<Seq>,
-    /// Whether the target must be told (again) in the next drain.
+    /// Whether the next drain must send or resend `TimeoutNow` to the target.
     pub(crate) is_due: bool,
 }
 
@@ -99,7 +102,7 @@ impl Transfer {
 struct PendingRead {
     id: ReadId,
     index: LogIndex,
-    /// The first round that is begun after it arrived.
+    /// The first round that starts after the read arrived.
     needed: Seq,
 }
 
@@ -137,12 +140,12 @@ impl Leadership {
         }
     }
 
-    /// A new drain begins: the next message begins a new round.
+    /// Begins a drain, so that the next message starts a new round.
     pub(crate) fn open_drain(&mut self) {
         self.is_round_open = false;
     }
 
-    /// What a message carries that is sent now.
+    /// Returns the round to attach to an outgoing message, starting a new one if needed.
     pub(crate) fn current_round(&mut self, now: Duration, vote_hold: Duration) -> HeartbeatRound {
         let is_released = self
             .transfer
@@ -169,8 +172,8 @@ impl Leadership {
         }
     }
 
-    /// Finds the last round that a quorum of this configuration has echoed. It may lie before
-    /// what was confirmed if the configuration has just changed.
+    /// Updates `confirmed` to the last round that a quorum of `configuration` has echoed. It may
+    /// move backwards if the configuration has just changed.
     pub(crate) fn confirm(&mut self, id: PeerId, configuration: &Configuration) {
         let echoed = |peer: PeerId| match self.progress.get(&peer) {
             Some(progress) => progress.echoed,
@@ -189,7 +192,7 @@ impl Leadership {
         self.rounds.drain(..known.saturating_sub(1));
     }
 
-    /// When the round that gives the lease was begun.
+    /// Returns the start time of the round that grants the lease, if there is one.
     pub(crate) fn lease_since(&self) -> Option<Duration> {
         let is_handed_over = self.transfer.is_some() && !planted(Mutant::LeaseKeptInTransfer);
         if is_handed_over || self.confirmed.seq <= self.lease_floor {
@@ -198,7 +201,7 @@ impl Leadership {
         self.confirmed.sent_at
     }
 
-    /// Takes a read that arrived when `commit` was committed. The caller has checked the limit.
+    /// Queues a read that arrived at commit index `commit`. The caller has checked the limit.
     pub(crate) fn push_read(&mut self, id: ReadId, commit: LogIndex) {
         let needed = match planted(Mutant::ReadIndexReused) {
             true => self.confirmed.seq,
@@ -220,7 +223,7 @@ impl Leadership {
         self.reads.len()
     }
 
-    /// Reads that are confirmed, given that `commit` is committed.
+    /// Removes and returns the reads that are confirmed at commit index `commit`.
     pub(crate) fn release_reads(&mut self, commit: LogIndex) -> Vec<ReadReady> {
         if commit < self.term_start && !planted(Mutant::ReadIndexBeforeOwnCommit) {
             return Vec::new();
@@ -236,12 +239,13 @@ impl Leadership {
             .collect()
     }
 
-    /// Reads that will not be confirmed any more.
+    /// Returns the pending reads, which can never be confirmed after a step-down.
     pub(crate) fn abandon_reads(self) -> impl Iterator<Item = ReadId> {
         self.reads.into_iter().map(|read| read.id)
     }
 
-    /// Tells the voters' vote holds up to the last round that they no longer bind.
+    /// Returns the transfer's token, which releases the voters from their holds up to the last
+    /// round.
     pub(crate) fn release(&mut self, term: Term) -> Option<TransferToken> {
         let transfer = self.transfer.as_mut()?;
         let seq = *transfer.released.get_or_insert(self.seq);
@@ -249,7 +253,7 @@ impl Leadership {
         Some(TransferToken { term, seq })
     }
 
-    /// Goes on leading: a lease is won again by later rounds only.
+    /// Aborts the transfer and continues leading. Only later rounds can grant a new lease.
     pub(crate) fn abandon_transfer(&mut self) {
         if self.transfer.take().is_some() {
             self.lease_floor = self.seq;

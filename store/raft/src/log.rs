@@ -1,5 +1,5 @@
-//! The log as the core sees it: where every term starts, a tail of entries in memory, and how far
-//! things are. Older entries are the driver's to fetch.
+//! The core's view of the log: the start of each term, a tail of entries in memory, and the commit
+//! and apply positions. The driver fetches older entries.
 //!
 //! `truncated.index <= applied <= handed <= commit <= last.index` always holds, except that
 //! `applied` stays behind `truncated` while a snapshot is being installed.
@@ -9,24 +9,24 @@ use std::collections::VecDeque;
 use crate::config::Initial;
 use crate::types::{Entry, EntryId, LogIndex, Term, TermStart};
 
-/// See the module.
+/// The log's metadata and its in-memory tail.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// The last entry before the log; 0@0 if nothing was ever cut.
+    /// The last entry removed from the front of the log; 0@0 if none was removed.
     truncated: EntryId,
-    /// The runs after `truncated`, ascending in term and index.
+    /// The runs of same-term entries after `truncated`, ascending in term and index.
     terms: Vec<TermStart>,
     /// The last entry; `truncated` if the log is empty.
     last: EntryId,
     /// The newest entries, without a gap, ending at `last`.
     tail: VecDeque<Entry>,
-    /// The sizes of `tail` added up.
+    /// The total size of the entries in `tail`.
     tail_bytes: usize,
-    /// Known committed. Rises only.
+    /// The highest index known to be committed. Never decreases.
     commit: LogIndex,
-    /// Handed out for apply up to here. Rises only.
+    /// The highest index passed to the driver for apply. Never decreases.
     handed: LogIndex,
-    /// Applied up to here. Rises only.
+    /// The highest applied index. Never decreases.
     applied: LogIndex,
 }
 
@@ -118,12 +118,13 @@ impl Log {
         self.tail_bytes
     }
 
-    /// The first index in memory; one past the last if there is none.
+    /// Returns the first index in memory, or one past the last index if the tail is empty.
     pub(crate) fn memory_first(&self) -> LogIndex {
         LogIndex(self.last.index.0 + 1 - self.tail.len() as u64)
     }
 
-    /// The term of the entry at `index`; `None` before `truncated` and after the last.
+    /// Returns the term of the entry at `index`, or `None` before `truncated` and after the last
+    /// entry.
     pub(crate) fn term(&self, index: LogIndex) -> Option<Term> {
         if index == self.truncated.index {
             return Some(self.truncated.term);
@@ -136,7 +137,7 @@ impl Log {
         Some(run.term)
     }
 
-    /// The id of the entry at `index`, which must be in the log or be `truncated`.
+    /// Returns the id of the entry at `index`, which must be in the log or be `truncated`.
     pub(crate) fn id(&self, index: LogIndex) -> EntryId {
         let term = self.term(index);
         assert!(
@@ -151,8 +152,9 @@ impl Log {
         }
     }
 
-    /// The last entry at or before `index` whose term is at most `term`: where logs that differ at
-    /// `index` may still agree. An index before `truncated` is returned unseen, with `term`.
+    /// Returns the last entry at or before `index` whose term is at most `term`. Two logs that
+    /// differ at `index` may still agree there. An index before `truncated` is returned unchecked,
+    /// with `term`.
     pub(crate) fn last_of_term(&self, index: LogIndex, term: Term) -> EntryId {
         let mut index = index.min(self.last.index);
         while let Some(own) = self.term(index) {
@@ -171,7 +173,7 @@ impl Log {
         EntryId { term, index }
     }
 
-    /// Appends one entry behind the last.
+    /// Appends one entry to the end of the log.
     pub(crate) fn push(&mut self, entry: Entry) {
         assert!(
             entry.id.index == self.last.index.next() && entry.id.term >= self.last.term,
@@ -190,7 +192,7 @@ impl Log {
         self.tail.push_back(entry);
     }
 
-    /// Drops the entry at `from` and everything behind it.
+    /// Removes the entry at `from` and all entries after it.
     pub(crate) fn drop_from(&mut self, from: LogIndex) {
         assert!(
             from > self.commit,
@@ -205,8 +207,8 @@ impl Log {
         self.terms.retain(|run| run.first < from);
     }
 
-    /// The entries `from..=upto` from memory, cut at `bytes_max` but at least one; empty if the
-    /// range is empty or `from` is not in memory.
+    /// Returns the entries `from..=upto` from memory, limited to `bytes_max` but at least one. The
+    /// result is empty if the range is empty or `from` is not in memory.
     pub(crate) fn entries(&self, from: LogIndex, upto: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let first = self.memory_first();
         if from < first || from > upto {
@@ -225,7 +227,7 @@ impl Log {
         entries
     }
 
-    /// Sizes of the entries in `from..=upto` that are in memory, added up.
+    /// Returns the total size of the in-memory entries in `from..=upto`.
     pub(crate) fn bytes_between(&self, from: LogIndex, upto: LogIndex) -> usize {
         let within = |entry: &&Entry| entry.id.index >= from && entry.id.index <= upto;
         let first = self.memory_first();
@@ -237,7 +239,7 @@ impl Log {
             .sum()
     }
 
-    /// Raises the commit index; a lower one changes nothing.
+    /// Raises the commit index. A lower value has no effect.
     pub(crate) fn raise_commit(&mut self, commit: LogIndex) {
         assert!(
             commit <= self.last.index,
@@ -247,7 +249,7 @@ impl Log {
         self.commit = self.commit.max(commit);
     }
 
-    /// Everything up to `index` was handed out for apply.
+    /// Records that the entries up to `index` were passed to the driver for apply.
     pub(crate) fn set_handed(&mut self, index: LogIndex) {
         assert!(
             self.handed <= index && index <= self.commit,
@@ -258,7 +260,7 @@ impl Log {
         self.handed = index;
     }
 
-    /// The state machine is at `index`.
+    /// Records that the state machine has applied the entries up to `index`.
     pub(crate) fn set_applied(&mut self, index: LogIndex) {
         assert!(
             self.applied <= index && index <= self.handed,
@@ -269,7 +271,8 @@ impl Log {
         self.applied = index;
     }
 
-    /// Frees memory down to `bytes_max`, sparing what is not durable or not handed out.
+    /// Evicts entries until the tail fits in `bytes_max`. Entries that are not yet durable or not
+    /// yet passed to the driver are kept.
     pub(crate) fn evict(&mut self, durable: LogIndex, bytes_max: usize) {
         let upto = durable.min(self.handed);
         while self.tail_bytes > bytes_max {
@@ -281,7 +284,7 @@ impl Log {
         }
     }
 
-    /// The log on disk was cut: it now starts after `upto`.
+    /// Records that the log on disk was compacted and starts after `upto`.
     pub(crate) fn compact(&mut self, upto: LogIndex) {
         if upto <= self.truncated.index {
             return;
@@ -309,8 +312,8 @@ impl Log {
         self.check_runs();
     }
 
-    /// The log is replaced by a snapshot that ends in `last`. `applied` follows when it is
-    /// installed.
+    /// Replaces the log with a snapshot that ends at `last`. `applied` advances when the snapshot
+    /// is installed.
     pub(crate) fn restore(&mut self, last: EntryId) {
         assert!(
             last.index > self.commit,

@@ -1,4 +1,5 @@
-//! Changes of membership: proposed one at a time, in force when applied (Raft §4.1, §4.3).
+//! Membership changes, which are proposed one at a time and take effect when applied (Raft §4.1,
+//! §4.3).
 
 use crate::config::JointExit;
 use crate::error::ProposeError;
@@ -8,8 +9,9 @@ use crate::raft::{Raft, RoleState, Wait};
 use crate::types::{Configuration, EntryId, MembershipChange, Payload, PeerId};
 
 impl Raft {
-    /// Appends a change to the log. Several steps that change who votes lead into a joint
-    /// configuration; a change without steps leaves it ([`JointExit`] says who proposes that).
+    /// Appends a membership change to the log. A change with several steps that alters the voters
+    /// enters a joint configuration. A change without steps leaves it ([`JointExit`] selects the
+    /// proposer).
     pub fn propose_membership(
         &mut self,
         change: MembershipChange,
@@ -34,7 +36,7 @@ impl Raft {
         Ok(self.append_own(Payload::Membership(change)))
     }
 
-    /// Whether a change of membership stands in the log, or may stand there, that is not applied.
+    /// Returns whether the log contains, or may contain, an unapplied membership change.
     pub fn is_membership_pending(&self) -> bool {
         let is_early = match &self.role_state {
             RoleState::Leader(lead) => self.log.applied() < lead.membership_floor,
@@ -43,11 +45,12 @@ impl Raft {
         is_early || !self.memberships.is_empty()
     }
 
-    /// Whether this leader may tell peers outside the configuration in force that they are not
-    /// needed any more. Before that their votes may be: a majority that crashes having the removal
-    /// in its logs, but not the knowledge that it is committed, elects by the old configuration. So
-    /// a removed peer keeps its log and goes on voting, also when it has applied its own removal,
-    /// until a leader for whom this holds dismisses it.
+    /// Returns whether this leader may dismiss peers that are not in the current configuration.
+    ///
+    /// Until then their votes may be needed: a majority that logged the removal, but crashed before
+    /// learning that it is committed, holds elections with the old configuration. A removed peer
+    /// therefore keeps its log and continues to vote, even after applying its own removal, until a
+    /// leader dismisses it.
     pub fn may_dismiss(&self) -> bool {
         match &self.role_state {
             RoleState::Leader(lead) => self.log.commit() >= lead.dismissal,
@@ -55,10 +58,11 @@ impl Raft {
         }
     }
 
-    /// A committed membership entry is being applied: the configuration that is in force from now
-    /// on. Called in the order of the log, before [`on_applied`](Raft::on_applied) of its index. For
-    /// a change that the driver refuses, the same on every peer, it passes one without steps;
-    /// leaving a joint configuration cannot be refused.
+    /// Applies a committed membership entry and returns the new configuration.
+    ///
+    /// Call it in log order, before [`on_applied`](Raft::on_applied) for the entry's index. To
+    /// reject a change, the driver passes one without steps, and must do so on every peer. Leaving
+    /// a joint configuration cannot be rejected.
     pub fn apply_membership(&mut self, change: &MembershipChange) -> Configuration {
         self.configuration = self.configuration.changed_by(change);
         let is_voter = self.configuration.is_voter(self.config.id);
@@ -93,7 +97,7 @@ impl Raft {
             lead.abandon_transfer();
         }
         if is_anybody_gone {
-            // Whoever has this entry has it with the commit index that covers the removal.
+            // Every peer that stores this entry also stores a commit index that covers the removal.
             lead.dismissal = next;
             self.append_own(Payload::Empty);
         }
@@ -101,8 +105,9 @@ impl Raft {
         self.advance_confirmed();
     }
 
-    /// A leader that is no voter any more steps down, and tells the best of the voters to campaign
-    /// at once: its own lease is over, and what was promised to it need not hold others up.
+    /// Steps down after losing voter status, and asks the most up-to-date voter to campaign
+    /// immediately. This leader's lease has ended, so the vote holds that protected it need not
+    /// delay the election.
     fn hand_over(&mut self) {
         let RoleState::Leader(lead) = &self.role_state else {
             return;
@@ -120,15 +125,15 @@ impl Raft {
         }
     }
 
-    /// Proposes to leave a joint configuration as soon as it is in force here.
+    /// Proposes leaving a joint configuration as soon as this leader has applied it.
     pub(crate) fn leave_joint_when_due(&mut self) {
         let is_leader = matches!(self.role_state, RoleState::Leader(_));
         if is_leader
             && self.configuration.is_joint()
             && self.config.joint_exit == JointExit::Automatic
         {
-            // Refused while it is too early, or a transfer is under way: asked again in the next
-            // drain, by this leader or the next one.
+            // The proposal is rejected if it is too early or a transfer is in progress. This leader
+            // or the next one retries in the next drain.
             let _ = self.propose_membership(MembershipChange::default());
         }
     }

@@ -1,4 +1,4 @@
-//! What peers of a group say to each other.
+//! Messages between the peers of a group.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,35 +12,36 @@ pub struct Message {
     pub from: PeerId,
     /// The receiver.
     pub to: PeerId,
-    /// The sender's term. Of a pre-vote too: the term asked for stands in its body.
+    /// The sender's current term, even in a pre-vote, whose proposed term is in the body.
     pub term: Term,
-    /// What is said.
+    /// The message's content.
     pub body: MessageBody,
 }
 
 /// The kinds of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageBody {
-    /// A (pre-)candidate asks for a vote.
+    /// A (pre-)candidate's request for a vote.
     VoteRequest(VoteRequest),
-    /// The answer to it.
+    /// The reply to a vote request.
     VoteReply(VoteReply),
-    /// The leader replicates; without entries it is the heartbeat (Raft §5.2).
+    /// Entries from the leader. An append without entries is a heartbeat (Raft §5.2).
     Append(Append),
-    /// A follower answers an append or a snapshot.
+    /// A follower's reply to an append or a snapshot.
     AppendReply(AppendReply),
-    /// The data of a snapshot has arrived beside this message.
+    /// A notice that a snapshot's data has arrived out of band.
     Snapshot(Snapshot),
-    /// The leader hands its leadership to the receiver.
+    /// The leader's request that the receiver take over leadership.
     TimeoutNow(TimeoutNow),
 }
 
-/// Counts the rounds of one leader within its term, from 1. 0 echoes nothing.
+/// The number of a leader's round within its term, starting at 1. In a reply, 0 means that no round
+/// is echoed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// The round after this one.
+    /// Returns the next round number.
     pub fn next(self) -> Seq {
         Seq(self.0 + 1)
     }
@@ -52,81 +53,83 @@ impl fmt::Display for Seq {
     }
 }
 
-/// What every message of a leader carries, and its receiver echoes.
+/// The round that every message from a leader carries and the receiver echoes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeartbeatRound {
     /// The round in which the message was sent.
     pub seq: Seq,
-    /// For how long, from receipt, an echo binds the receiver.
+    /// The time, from receipt, for which a peer that echoes the round neither votes nor campaigns.
     pub vote_hold: Duration,
 }
 
-/// A vote that counts, or the question whether one would be given (§9.6).
+/// A real vote, or a pre-vote that asks whether the vote would be granted (§9.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteKind {
-    /// Nobody's term or vote changes.
+    /// No peer changes its term or vote.
     PreVote,
-    /// The receiver enters the term and records its vote.
+    /// The receiver advances to the term and records its vote.
     Vote,
 }
 
-/// A leader's word that vote holds made to it up to `seq` no longer bind (its lease is void).
+/// A token with which a leader gives up its lease and releases the vote holds for its rounds up to
+/// `seq`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransferToken {
     /// The leader's term.
     pub term: Term,
-    /// The last round it had sent.
+    /// The last round that the leader sent.
     pub seq: Seq,
 }
 
-/// A (pre-)candidate asks for a vote.
+/// A (pre-)candidate's request for a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
     /// Pre-vote or vote.
     pub kind: VoteKind,
-    /// The term to be elected for.
+    /// The term that the candidate wants to lead.
     pub campaign: Term,
     /// The last entry of the candidate's log.
     pub last: EntryId,
-    /// Set in a leader transfer.
+    /// The previous leader's token, set during a leader transfer.
     pub token: Option<TransferToken>,
-    /// The candidate was born in a split beside the parent's leader, which has applied that split:
-    /// the range has no lease any more, and its new voters need not wait.
+    /// Whether a split created the candidate on the store of the parent's leader. That leader has
+    /// applied the split, so no lease covers the range and the new voters need not wait.
     pub first: bool,
 }
 
-/// The answer to a [`VoteRequest`].
+/// The reply to a [`VoteRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteReply {
-    /// As asked.
+    /// The request's kind.
     pub kind: VoteKind,
-    /// As asked.
+    /// The request's campaign term.
     pub campaign: Term,
-    /// `None` is a grant.
+    /// The reason for refusing, or `None` if the vote is granted.
     pub refusal: Option<Refusal>,
-    /// The last entry that the voter knows to be committed. A candidate that has it learns so: it
-    /// may be the removal of the very voter whose vote it would need for ever, because that voter's
-    /// log is longer and the voter itself may not campaign.
+    /// The last entry that the voter knows to be committed. A candidate that has this entry learns
+    /// that it is committed. This prevents a deadlock when the entry removes the voter itself,
+    /// which may not campaign but would keep refusing its vote because its log is longer.
     pub commit: EntryId,
 }
 
-/// Why a vote is refused.
+/// The reason a vote is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Bound by a vote hold for this long; asking again then may help.
+    /// The voter is under a vote hold for this duration. A retry after it may succeed.
     Promised(Duration),
     /// The candidate's log or term is behind.
     Behind,
-    /// This term's vote went to another.
+    /// The voter has voted for another peer in this term.
     Voted,
 }
 
-/// The leader replicates entries, tells its commit index, and renews its leadership.
+/// A leader's message that replicates entries, announces its commit index and renews its
+/// leadership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
     /// The entry right before `entries`; 0@0 matches every log.
     pub previous: EntryId,
-    /// The entries after it, without a gap. Empty in a heartbeat.
+    /// The consecutive entries after `previous`. Empty in a heartbeat.
     pub entries: Vec<Entry>,
     /// The leader's commit index.
     pub commit: LogIndex,
@@ -134,53 +137,53 @@ pub struct Append {
     pub round: HeartbeatRound,
 }
 
-/// A follower answers an append or a snapshot.
+/// A follower's reply to an append or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendReply {
-    /// The echoed round; 0 if no vote hold goes with this reply.
+    /// The echoed round, or 0 if this reply carries no vote hold.
     pub seq: Seq,
-    /// What became of the append.
+    /// The result of the append.
     pub outcome: AppendOutcome,
 }
 
-/// What became of an append.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// The logs agree.
+    /// The follower's log matches the leader's.
     Accepted {
-        /// They agree up to here …
+        /// The last index at which the logs match.
         matched: LogIndex,
-        /// … and up to here (at most `matched`) it is durable at the follower.
+        /// The last matching index that is durable on the follower. At most `matched`.
         durable: LogIndex,
     },
-    /// The follower has no such `previous`.
+    /// The follower's log does not contain the `previous` entry.
     Rejected {
         /// The index of the append's `previous`.
         previous: LogIndex,
-        /// The follower's last entry at or before `previous` that is not of a later term than
-        /// `previous`: the logs agree at most up to there.
+        /// The follower's last entry at or before `previous` whose term is not later than that of
+        /// `previous`. The logs cannot match beyond it.
         hint: EntryId,
     },
-    /// The follower has no state yet, and cannot have: what the group began with is not in the
-    /// log. It takes nothing but a snapshot.
+    /// The follower has no state yet and accepts only a snapshot, because the log does not contain
+    /// the group's initial state.
     NeedsSnapshot,
     /// A snapshot is being installed; only the round is echoed.
     Busy,
-    /// The sender's term is over; the reply carries the newer one.
+    /// The sender's term is stale. The reply carries the newer term.
     StaleTerm,
 }
 
-/// The data of a snapshot has arrived and been verified beside this message. The receiving driver
-/// makes it when that is so, with `from` and `term` of the [`SnapshotRequest`](crate::SnapshotRequest).
+/// A notice that a snapshot's data has arrived out of band and been verified. The receiving driver
+/// creates it, with the `from` and `term` of the [`SnapshotRequest`](crate::SnapshotRequest).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// What it contains.
+    /// The snapshot's last entry and configuration.
     pub metadata: SnapshotMetadata,
 }
 
-/// The leader hands its leadership to the receiver, who campaigns at once.
+/// The leader's request that the receiver take over leadership by campaigning immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeoutNow {
-    /// What the receiver's vote requests must carry.
+    /// The token that the receiver's vote requests must carry.
     pub token: TransferToken,
 }

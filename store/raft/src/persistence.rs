@@ -1,24 +1,24 @@
-//! What of the own state is durable, while several writes may be under way.
+//! Tracks how much of a peer's state is durable while several writes may be in flight.
 
 use std::collections::VecDeque;
 
 use crate::ready::ReadyNumber;
 use crate::types::{HardState, LogIndex, PeerId, Term};
 
-/// See the module.
+/// The durable state and the writes in flight.
 #[derive(Debug)]
 pub(crate) struct Persistence {
     /// The number of the last Ready.
     last_number: ReadyNumber,
-    /// Writes under way, oldest first.
+    /// Writes in flight, oldest first.
     under_way: VecDeque<Write>,
-    /// The hard state as last handed out.
+    /// The hard state last passed to the driver.
     handed: HardState,
-    /// Entries up to here were handed out to be written.
+    /// The last index passed to the driver for writing.
     written: LogIndex,
-    /// Entries up to here are durable.
+    /// The last durable index.
     durable: LogIndex,
-    /// Term and vote that are durable.
+    /// The durable term and vote.
     durable_vote: (Term, Option<PeerId>),
 }
 
@@ -26,13 +26,14 @@ pub(crate) struct Persistence {
 #[derive(Debug)]
 struct Write {
     number: ReadyNumber,
-    /// Entries up to here are durable with it; lowered when the log is cut in the meantime.
+    /// The last index that this write makes durable. It is lowered if the log is truncated in the
+    /// meantime.
     upto: LogIndex,
     vote: (Term, Option<PeerId>),
 }
 
 impl Persistence {
-    /// Everything that was recovered is durable.
+    /// Creates a tracker in which all recovered state is durable.
     pub(crate) fn new(hard_state: HardState, last: LogIndex) -> Persistence {
         Persistence {
             last_number: ReadyNumber(0),
@@ -69,7 +70,7 @@ impl Persistence {
         self.last_number
     }
 
-    /// A write goes out with the Ready `number`.
+    /// Records the start of the write for Ready `number`.
     pub(crate) fn begin(&mut self, number: ReadyNumber, hard_state: HardState, upto: LogIndex) {
         self.handed = hard_state;
         self.written = upto;
@@ -77,7 +78,7 @@ impl Persistence {
         self.under_way.push_back(Write { number, upto, vote });
     }
 
-    /// All writes up to `number` are durable.
+    /// Records that all writes up to `number` are durable.
     pub(crate) fn finish(&mut self, number: ReadyNumber) {
         assert!(
             number <= self.last_number,
@@ -97,8 +98,8 @@ impl Persistence {
         }
     }
 
-    /// The log was cut behind `last`: writes under way no longer make anything behind it durable,
-    /// even if an entry with the same id comes back.
+    /// Records that the log was truncated after `last`. Writes in flight then make no later index
+    /// durable, even if an entry with the same id is appended again.
     pub(crate) fn cut(&mut self, last: LogIndex) {
         self.written = self.written.min(last);
         self.durable = self.durable.min(last);
@@ -107,8 +108,8 @@ impl Persistence {
         }
     }
 
-    /// The log is replaced by a snapshot that ends in `last`; nothing is acknowledged before it is
-    /// installed.
+    /// Records that a snapshot ending at `last` replaces the log. Nothing is acknowledged until the
+    /// snapshot is installed.
     pub(crate) fn replace(&mut self, last: LogIndex) {
         self.cut(LogIndex(0));
         self.written = last;

@@ -1,4 +1,4 @@
-//! The randomness of election timeouts: SplitMix64 (Steele et al. 2014), from the group's seed.
+//! Random numbers for election timeouts: SplitMix64 (Steele et al. 2014), seeded per group.
 
 /// A sequence of numbers determined by its seed.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ impl Prng {
         z ^ (z >> 31)
     }
 
-    /// A number in `from..upto`; `from` if that is empty.
+    /// Returns a number in `from..upto`, or `from` if the range is empty.
     pub(crate) fn between(&mut self, from: u32, upto: u32) -> u32 {
         let width = u64::from(upto.saturating_sub(from).max(1));
         from + u32::try_from(self.next() % width).expect("below a u32")

@@ -1,4 +1,4 @@
-//! How far one other peer is, in its leader's eyes, and how much may be on its way there.
+//! The leader's view of another peer's replication progress, and flow control for that peer.
 
 use std::collections::VecDeque;
 
@@ -6,32 +6,32 @@ use crate::message::Seq;
 use crate::status::{PeerState, PeerStatus};
 use crate::types::{Entry, LogIndex};
 
-/// See the module.
+/// The replication progress of one peer.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// How the peer is being replicated to.
+    /// The peer's replication mode.
     pub(crate) state: PeerState,
-    /// Durable there and equal to the own log up to here. Rises only.
+    /// The last index that is durable on the peer and matches the leader's log. Never decreases.
     pub(crate) matched: LogIndex,
     /// The next entry to send, above `matched`. In `Replicate` it runs ahead of the replies.
     pub(crate) next: LogIndex,
-    /// The last round it echoed.
+    /// The last round that the peer echoed.
     pub(crate) echoed: Seq,
-    /// The commit index it was told, as far as its log reached.
+    /// The commit index sent to the peer, capped at the last entry sent to it.
     pub(crate) commit_sent: LogIndex,
-    /// In `Probe`: an append is on its way, no further one before a reply or a heartbeat.
+    /// In `Probe`, whether an append is in flight. The next one waits for a reply or a heartbeat.
     pub(crate) probing: bool,
-    /// Heard from since the last check of the quorum.
+    /// Whether the peer has replied since the last quorum check.
     pub(crate) active: bool,
-    /// It was sent something since the last heartbeat.
+    /// Whether the peer was sent a message since the last heartbeat.
     pub(crate) sent: bool,
-    /// It must be sent something in this drain, be it without entries.
+    /// Whether this drain must send the peer an append, even an empty one.
     pub(crate) heartbeat_due: bool,
-    /// Entries are being read from disk for it.
+    /// Whether entries are being read from disk for the peer.
     pub(crate) fetching: bool,
-    /// Entries read from disk for it, starting at `next`.
+    /// Entries read from disk for the peer, starting at `next`.
     pub(crate) provided: Vec<Entry>,
-    /// Appends on their way, as (last index, bytes).
+    /// Appends in flight, as (last index, bytes).
     in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
 }
@@ -55,7 +55,7 @@ impl Progress {
         }
     }
 
-    /// The peer's log agrees up to `matched` and is durable up to `durable`.
+    /// Records that the peer's log matches up to `matched` and is durable up to `durable`.
     pub(crate) fn accepted(&mut self, matched: LogIndex, durable: LogIndex) {
         self.matched = self.matched.max(durable);
         match self.state {
@@ -83,7 +83,7 @@ impl Progress {
         }
     }
 
-    /// Whether a rejection of `previous` says something new.
+    /// Returns whether a rejection of `previous` is current rather than stale.
     pub(crate) fn is_news(&self, previous: LogIndex) -> bool {
         match self.state {
             PeerState::Replicate => previous > self.matched,
@@ -92,12 +92,13 @@ impl Progress {
         }
     }
 
-    /// Goes on one append at a time from `next`, or from right behind what is known to match.
+    /// Switches to probing, one append at a time, from `next` or from just after `matched`,
+    /// whichever is later.
     pub(crate) fn probe(&mut self, next: LogIndex) {
         self.restart(PeerState::Probe, next.max(self.matched.next()));
     }
 
-    /// A snapshot is on its way.
+    /// Pauses replication while a snapshot is in flight.
     pub(crate) fn await_snapshot(&mut self) {
         self.restart(PeerState::Snapshot, self.next);
     }
@@ -113,7 +114,7 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
-    /// Bytes of entries that may be sent now: `None` if nothing may.
+    /// Returns the bytes of entries that may be sent, or `None` if sending is paused.
     pub(crate) fn room(&self, bytes_max: usize, messages_max: usize) -> Option<usize> {
         let room = bytes_max.saturating_sub(self.in_flight_bytes);
         let open = match self.state {
@@ -124,12 +125,13 @@ impl Progress {
         open.then_some(room)
     }
 
-    /// Whether nothing is on its way, so that even an entry larger than the window may be sent.
+    /// Returns whether no append is in flight, in which case even an entry larger than the window
+    /// may be sent.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
 
-    /// Entries up to `last` were sent.
+    /// Records that entries up to `last` were sent.
     pub(crate) fn sent_entries(&mut self, last: LogIndex, bytes: usize) {
         match self.state {
             PeerState::Replicate => {

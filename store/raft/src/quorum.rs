@@ -1,4 +1,4 @@
-//! Majorities, of simple and of joint configurations (Raft §4.3).
+//! Quorum calculations for simple and joint configurations (Raft §4.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::types::{Configuration, PeerId};
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Won,
@@ -15,33 +15,34 @@ pub(crate) enum Verdict {
 }
 
 impl Configuration {
-    /// Whether this peer's vote counts.
+    /// Returns whether `peer` is an incoming or outgoing voter.
     pub fn is_voter(&self, peer: PeerId) -> bool {
         self.voters.contains(&peer) || self.voters_outgoing.contains(&peer)
     }
 
-    /// Whether no other peer's vote counts.
+    /// Returns whether `peer` is the only voter.
     pub(crate) fn is_only_voter(&self, peer: PeerId) -> bool {
         let mut voters = self.voters.iter().chain(&self.voters_outgoing);
         self.is_voter(peer) && voters.all(|voter| *voter == peer)
     }
 
-    /// Whether this peer belongs to the group.
+    /// Returns whether `peer` belongs to the group.
     pub fn contains(&self, peer: PeerId) -> bool {
         self.is_voter(peer) || self.learners.contains(&peer)
     }
 
-    /// Everybody whose vote counts.
+    /// Returns the incoming and outgoing voters.
     pub(crate) fn all_voters(&self) -> BTreeSet<PeerId> {
         self.voters.union(&self.voters_outgoing).copied().collect()
     }
 
-    /// Everybody.
+    /// Returns all voters and learners.
     pub(crate) fn peers(&self) -> BTreeSet<PeerId> {
         self.all_voters().union(&self.learners).copied().collect()
     }
 
-    /// The largest value that a majority of each half has reached; `None` without voters.
+    /// Returns the largest value reached by a majority of both the incoming and the outgoing
+    /// voters, or `None` if there are no voters.
     pub(crate) fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(PeerId) -> T) -> Option<T> {
         let mut incoming = majority_value(&self.voters, &value)?;
         if planted(Mutant::LearnerCounted) {
@@ -56,12 +57,13 @@ impl Configuration {
         }
     }
 
-    /// Whether a majority of each half satisfies the predicate.
+    /// Returns whether a majority of both the incoming and the outgoing voters satisfies
+    /// `predicate`.
     pub(crate) fn has_quorum(&self, predicate: impl Fn(PeerId) -> bool) -> bool {
         self.quorum_value(predicate).unwrap_or(false)
     }
 
-    /// How an election with these votes stands; votes of others than voters do not count.
+    /// Returns the state of an election with these votes. Votes from non-voters are ignored.
     pub(crate) fn verdict(&self, votes: &BTreeMap<PeerId, bool>) -> Verdict {
         if self.has_quorum(|peer| votes.get(&peer) == Some(&true)) {
             Verdict::Won
@@ -73,8 +75,8 @@ impl Configuration {
     }
 }
 
-/// The largest value that a majority has reached. Quadratic, and for at most a handful of voters
-/// cheaper than sorting a copy.
+/// Returns the largest value that a majority has reached. The search is quadratic, which for a
+/// handful of voters is cheaper than sorting a copy.
 fn majority_value<T: Ord + Copy>(
     voters: &BTreeSet<PeerId>,
     value: impl Fn(PeerId) -> T,

@@ -1,6 +1,5 @@
-//! The state machine itself and what drives it. Its parts stand in `election`, `follower`,
-//! `replication`, `sending` and `membership`, what clients ask in `requests`, what comes out in
-//! `drain`.
+//! The state machine and its main inputs. The protocol is implemented in `election`, `follower`,
+//! `replication`, `sending` and `membership`, client requests in `requests`, and output in `drain`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -25,45 +24,46 @@ use crate::types::{
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) prng: Prng,
-    /// The latest time heard of.
+    /// The latest time passed in by the driver.
     pub(crate) now: Duration,
     /// The latest term seen.
     pub(crate) term: Term,
-    /// Whom this peer voted for in `term`.
+    /// The peer that this peer voted for in `term`.
     pub(crate) vote: Option<PeerId>,
-    /// Who leads `term`, if known.
+    /// The leader of `term`, if known.
     pub(crate) leader: Option<PeerId>,
     pub(crate) role_state: RoleState,
-    /// The membership in force: as of the applied index.
+    /// The current membership, as of the applied index.
     pub(crate) configuration: Configuration,
     pub(crate) log: Log,
     pub(crate) persistence: Persistence,
-    /// Ticks since the leader was heard, a vote was given, or a campaign began.
+    /// Ticks since the last message from the leader, granted vote or campaign start.
     pub(crate) elapsed: u32,
-    /// Ticks after which to campaign; drawn anew for every wait.
+    /// The election timeout in ticks, randomised again for every wait.
     pub(crate) timeout: u32,
-    /// Campaign at the first tick from here on, whatever `elapsed` says.
+    /// The time from which the next tick starts a campaign, regardless of `elapsed`.
     pub(crate) wake_at: Option<Duration>,
-    /// The vote hold by echo. Never shortened; survives terms and roles.
+    /// The vote hold from echoed rounds. It is never shortened and survives term and role changes.
     pub(crate) vote_hold: VoteHold,
-    /// Until then this peer keeps vote holds made before it restarted.
+    /// The end of the hold that covers any vote holds given before a restart.
     pub(crate) restart_until: Duration,
-    /// Until then this peer, born in a split, helps nobody but the successor of the parent's leader.
+    /// The end of the hold after a split. Until then, this peer votes only for the candidate on the
+    /// store of the parent's leader.
     pub(crate) child_hold_until: Duration,
-    /// Membership entries behind the applied index that were seen, committed or not.
+    /// The indexes of known membership entries after the applied index, committed or not.
     pub(crate) memberships: BTreeSet<LogIndex>,
-    /// Entries up to here were not seen since the start and may be membership entries.
+    /// Entries up to this index have not been read since startup and may be membership entries.
     pub(crate) unseen_upto: LogIndex,
-    /// The leader has told this peer to campaign, which must apply a committed change first.
+    /// The token of a `TimeoutNow` that is deferred until a committed membership change is applied.
     pub(crate) pending_timeout_now: Option<TransferToken>,
-    /// Ticks have no effect.
+    /// Whether the peer is hibernating, so that ticks have no effect.
     pub(crate) hibernating: bool,
-    /// A snapshot is being installed.
+    /// The snapshot being installed, if any.
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) outbox: Outbox,
 }
 
-/// The role, with what belongs to it.
+/// The peer's role and its role-specific state.
 #[derive(Debug)]
 pub(crate) enum RoleState {
     Follower,
@@ -75,23 +75,23 @@ pub(crate) enum RoleState {
 /// A (pre-)candidate's state.
 #[derive(Debug, Default)]
 pub(crate) struct Campaign {
-    /// Who answered what. A candidate's own vote is there once it is durable.
+    /// Each voter's reply. A candidate's own vote is added once it is durable.
     pub(crate) votes: BTreeMap<PeerId, bool>,
-    /// When the first of those who are bound by a vote hold will be free.
+    /// The earliest time at which a refusing voter's vote hold expires.
     pub(crate) retry_at: Option<Duration>,
-    /// Whether requests say so ([`VoteRequest::first`](crate::VoteRequest::first)).
+    /// Whether vote requests set [`VoteRequest::first`](crate::VoteRequest::first).
     pub(crate) is_first: bool,
 }
 
-/// A vote hold to a leader.
+/// A promise to a leader not to vote or campaign until a given time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct VoteHold {
     pub(crate) until: Duration,
-    /// The latest leader and round echoed.
+    /// The term and number of the latest echoed round.
     pub(crate) to: Option<TransferToken>,
 }
 
-/// What waits for the next Ready.
+/// Output waiting for the next Ready.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Messages in order, and whether each waits for the disk.
@@ -101,25 +101,25 @@ pub(crate) struct Outbox {
     pub(crate) reads: Vec<ReadReady>,
     pub(crate) failed_reads: Vec<ReadId>,
     pub(crate) install: Option<SnapshotMetadata>,
-    /// Committed entries are being read from disk.
+    /// Whether committed entries are being read from disk.
     pub(crate) is_fetching: bool,
     /// Committed entries read from disk.
     pub(crate) provided: Vec<Entry>,
-    /// What was last reported.
+    /// The role, leader and term last reported to the driver.
     pub(crate) reported: Option<LeadershipChange>,
 }
 
 /// Whether a message waits for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// It may leave at once (but not before the term it is sent in is durable).
+    /// The message may be sent as soon as its term is durable.
     No,
-    /// It acknowledges what is being written.
+    /// The message acknowledges a write and must wait until it is durable.
     Persist,
 }
 
 impl Raft {
-    /// Starts a peer from recovered state. Panics if `config` or `initial` contradicts itself.
+    /// Starts a peer from recovered state. Panics if `config` or `initial` is inconsistent.
     pub fn new(config: Config, initial: Initial) -> Raft {
         if let Err(sentence) = config.validate() {
             panic!("{sentence}");
@@ -176,7 +176,7 @@ impl Raft {
         raft
     }
 
-    /// One tick of the group's timers (elections, heartbeats, check-quorum).
+    /// Advances the group's timers (election, heartbeat, check-quorum) by one tick.
     pub fn tick(&mut self, now: Duration) {
         self.observe(now);
         if self.hibernating {
@@ -192,8 +192,8 @@ impl Raft {
         }
     }
 
-    /// Processes a message of another peer. On an error nothing has changed. `now` must have been
-    /// read after the message arrived: a vote hold given for it counts from there.
+    /// Processes a message from another peer. On error, the state is unchanged. `now` must have
+    /// been read after the message arrived, because any resulting vote hold starts then.
     pub fn step(&mut self, message: Message, now: Duration) -> Result<(), StepError> {
         self.observe(now);
         let Message {
@@ -202,8 +202,8 @@ impl Raft {
             term,
             body,
         } = message;
-        /// With one election a second nobody misses more terms than these in a century; and at this
-        /// pace nobody is led to the end of the numbers.
+        /// Maximum term increase per message. A century of one election per second stays below it,
+        /// and the limit keeps a bad message from exhausting the term numbers.
         const TERM_LEAP_MAX: u64 = 1 << 32;
         const TERM_MAX: Term = Term(1 << 62);
         if to != self.config.id || from == self.config.id {
@@ -226,9 +226,10 @@ impl Raft {
         }
     }
 
-    /// Campaigns as soon as the own vote hold allows: the driver knows that the leader is gone
-    /// (staggered by the driver, so that not all campaign at once). Ignored by leaders,
-    /// candidates, peers that are no voters, and reluctant ones, whose timeout comes in the end.
+    /// Campaigns as soon as this peer's vote hold allows. The driver calls this when it knows that
+    /// the leader is down, staggering the calls so that peers do not all campaign at once. Leaders,
+    /// candidates and non-voters ignore it. So do low-priority peers, which wait for their election
+    /// timeout.
     pub fn campaign(&mut self, now: Duration) {
         self.observe(now);
         self.awake();
@@ -237,8 +238,9 @@ impl Raft {
         }
     }
 
-    /// The driver knows that the leader will not come back: clients are no longer sent there. What
-    /// was promised to it binds as before; whoever leads is known again by the next message.
+    /// Forgets a leader that the driver knows will not return, so that clients are not redirected
+    /// to it. Existing vote holds still apply. The next message from a leader sets the leader
+    /// again.
     pub fn forget_leader(&mut self) {
         if matches!(self.role_state, RoleState::Follower) {
             self.awake();
@@ -246,7 +248,7 @@ impl Raft {
         }
     }
 
-    /// Whether this peer wants to lead, from now on.
+    /// Sets this peer's priority for leadership.
     pub fn set_leader_priority(&mut self, leader_priority: LeaderPriority) {
         if self.config.leader_priority == leader_priority {
             return;
@@ -259,15 +261,15 @@ impl Raft {
         }
     }
 
-    /// Whether it wants to lead, or nobody else can.
+    /// Returns whether this peer has normal leader priority or is the only voter.
     pub(crate) fn is_willing(&self) -> bool {
         self.config.leader_priority == LeaderPriority::Normal
             || self.configuration.is_only_voter(self.config.id)
     }
 
-    /// Campaigns at once although newly born in a split ([`Birth::Split`]): the parent's leader
-    /// stands beside this peer and has applied the split. Asked again as long as nobody leads, it
-    /// reaches those who are born a moment later.
+    /// Campaigns immediately despite the vote hold after a split ([`Birth::Split`]). The parent's
+    /// leader must be on this peer's store and have applied the split. Repeat the call while there
+    /// is no leader, to reach peers that are created slightly later.
     pub fn campaign_first(&mut self, now: Duration) {
         self.observe(now);
         let may = matches!(
@@ -279,24 +281,25 @@ impl Raft {
         }
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Records that the state machine has applied all entries up to `index`.
     pub fn on_applied(&mut self, index: LogIndex) {
         self.log.set_applied(index);
         self.memberships = self.memberships.split_off(&index.next());
         self.follow_summons();
     }
 
-    /// The log on disk was cut: entries up to `upto` (at most applied) are gone.
+    /// Records that the log on disk was compacted up to `upto`, which must not exceed the applied
+    /// index.
     pub fn compact(&mut self, upto: LogIndex) {
         self.log.compact(upto);
     }
 
-    /// Time never goes back.
+    /// Advances the clock to `now`. An earlier time is ignored.
     pub(crate) fn observe(&mut self, now: Duration) {
         self.now = self.now.max(now);
     }
 
-    /// Term, vote and commit index.
+    /// Returns the term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         HardState {
             term: self.term,
@@ -341,12 +344,12 @@ impl Raft {
         self.elapsed = 0;
         self.timeout = self.prng.between(min, max);
         if !self.is_willing() {
-            // All others have had their turn twice by then.
+            // By then, every other peer has timed out twice.
             self.timeout += 2 * max;
         }
     }
 
-    /// Leaves the role there was. Everything that belonged to it goes with it.
+    /// Switches to a new role and drops all state of the previous one.
     pub(crate) fn change_role(&mut self, state: RoleState) {
         let before = mem::replace(&mut self.role_state, state);
         if let RoleState::Leader(lead) = before {

@@ -1,88 +1,89 @@
-//! What a group wants done: the output of [`Raft::ready`](crate::Raft::ready).
+//! Work for the driver: the output of [`Raft::ready`](crate::Raft::ready).
 
 use crate::message::Message;
 use crate::status::Role;
 use crate::types::{Entry, EntryId, HardState, LogIndex, PeerId, SnapshotMetadata, Term};
 
-/// Numbers the [`Ready`]s of a group since its start, from 1.
+/// The sequence number of a [`Ready`], counted from 1 since the group started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadyNumber(pub u64);
 
-/// Names a read between [`Raft::read_index`](crate::Raft::read_index) and its answer; the
-/// driver's choice.
+/// An id, chosen by the driver, that matches a [`Raft::read_index`](crate::Raft::read_index) call
+/// with its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadId(pub u64);
 
-/// Everything a group wants done since the last one. The crate's documentation gives the order.
+/// All work that has accumulated since the previous Ready. The crate documentation gives the order
+/// of execution.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ready {
-    /// For [`Raft::on_persisted`](crate::Raft::on_persisted).
+    /// The number to pass to [`Raft::on_persisted`](crate::Raft::on_persisted).
     pub number: ReadyNumber,
-    /// Whether `hard_state`, `entries` or `install` is there to be written and synced. If not, and
+    /// Whether `hard_state`, `entries` or `install` must be written and synced. If not, and
     /// `send_after_persist` is empty too, `on_persisted` need not be called for this number.
     pub must_sync: bool,
-    /// Write this, in one atomic batch with `entries`.
+    /// The hard state to write, in one atomic batch with `entries`.
     pub hard_state: Option<HardState>,
-    /// Drop everything from `entries[0]`'s index on from the log, then append these.
+    /// Entries to append, after removing all log entries from the index of `entries[0]` onwards.
     pub entries: Vec<Entry>,
-    /// Replace log and state by the snapshot received with this metadata (the log then starts
-    /// after `last`), then call
-    /// [`Raft::on_snapshot_installed`](crate::Raft::on_snapshot_installed). Entries handed out
-    /// before and not applied yet are in the snapshot and must not be applied after it. If a
+    /// The metadata of a received snapshot that must replace the log and the state. The log then
+    /// starts after `last`. Afterwards, call
+    /// [`Raft::on_snapshot_installed`](crate::Raft::on_snapshot_installed). The snapshot covers
+    /// unapplied entries from earlier Readys, which must not be applied after it. If a
     /// [`Snapshot`](crate::Snapshot) message was stepped and the next Ready has no `install`, its
-    /// data is not wanted.
+    /// data can be discarded.
     pub install: Option<SnapshotMetadata>,
-    /// Apply these, in order. They are durable in the own log.
+    /// Entries to apply, in order. They are durable in this peer's log.
     pub committed: Vec<Entry>,
-    /// Send these now (after publishing the lease), even while the own disk is still busy.
+    /// Messages to send immediately after publishing the lease, even while writes are in progress.
     pub send: Vec<Message>,
-    /// Send these once this Ready and all before it are durable here.
+    /// Messages to send once this Ready and all earlier ones are durable.
     pub send_after_persist: Vec<Message>,
-    /// Read these from the log on disk, and answer each with
+    /// Ranges to read from the log on disk. Answer each with
     /// [`Raft::provide`](crate::Raft::provide).
     pub fetch: Vec<Fetch>,
-    /// Build and send these snapshots, and answer each with
+    /// Snapshots to build and send. Answer each with
     /// [`Raft::on_snapshot_status`](crate::Raft::on_snapshot_status).
     pub snapshots: Vec<SnapshotRequest>,
     /// Reads that may be served once the state machine has applied `index`.
     pub reads: Vec<ReadReady>,
-    /// Reads that got no confirmation because leadership was lost; nothing is known of them.
+    /// Reads that could not be confirmed because leadership was lost.
     pub failed_reads: Vec<ReadId>,
     /// Set when role, leader or term changed, and in the first Ready.
     pub leadership: Option<LeadershipChange>,
 }
 
-/// A wish for entries that are no longer in memory.
+/// A request for entries that were evicted from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// What for.
+    /// The purpose of the entries.
     pub purpose: FetchPurpose,
-    /// The term in which it was asked; an answer in a later one may be ignored.
+    /// The term of the request. An answer in a later term may be ignored.
     pub term: Term,
-    /// The first entry.
+    /// The index of the first entry.
     pub from: LogIndex,
-    /// The last entry, included.
+    /// The index of the last entry, inclusive.
     pub upto: LogIndex,
-    /// Stop before the entry that would exceed this (but return at least one).
+    /// Maximum total size of the entries, in bytes. At least one entry must be returned regardless.
     pub bytes_max: usize,
 }
 
-/// What a [`Fetch`] is for.
+/// The purpose of a [`Fetch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FetchPurpose {
-    /// To be applied here.
+    /// The entries will be applied locally.
     Apply,
-    /// To be sent to this peer.
+    /// The entries will be sent to the given peer.
     Peer(PeerId),
 }
 
-/// A peer needs what is no longer in the log.
+/// A request to send a snapshot to a peer that cannot catch up from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotRequest {
-    /// The peer.
+    /// The receiving peer.
     pub to: PeerId,
-    /// The leader's term, for the [`Snapshot`](crate::Snapshot) message. Once it is over, the
-    /// request is moot.
+    /// The leader's term, for the [`Snapshot`](crate::Snapshot) message. The request is obsolete
+    /// once the term ends.
     pub term: Term,
     /// The snapshot must contain at least this entry.
     pub at_least: EntryId,
@@ -91,19 +92,19 @@ pub struct SnapshotRequest {
 /// A confirmed read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadReady {
-    /// As given to [`Raft::read_index`](crate::Raft::read_index).
+    /// The id passed to [`Raft::read_index`](crate::Raft::read_index).
     pub id: ReadId,
-    /// Serve it from a state that has applied this index.
+    /// The index that the state machine must have applied before serving the read.
     pub index: LogIndex,
 }
 
-/// Role, leader or term changed.
+/// A change of role, leader or term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeadershipChange {
-    /// This peer's role now.
+    /// This peer's current role.
     pub role: Role,
-    /// The leader now, if known.
+    /// The current leader, if known.
     pub leader: Option<PeerId>,
-    /// The term now.
+    /// The current term.
     pub term: Term,
 }

@@ -1,5 +1,5 @@
-//! The leader's side of replication: what replies mean, what is committed and confirmed by them, and
-//! the leader's timers.
+//! The leader's side of replication: handling replies, advancing the commit index and the confirmed
+//! round, and running the leader's timers.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -42,7 +42,7 @@ impl Raft {
         {
             return Err(StepError::NeverSent {
                 from,
-                what: "entries behind the last",
+                what: "entries past the end of the log",
             });
         }
         progress.active = true;
@@ -80,7 +80,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Commits what a quorum has durably, if that reaches an entry of the own term (R7).
+    /// Advances the commit index to the last entry that is durable on a quorum, if that entry is
+    /// from the current term (R7).
     pub(crate) fn advance_commit(&mut self) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -106,7 +107,8 @@ impl Raft {
         }
     }
 
-    /// Finds the last confirmed round; the leader's own part in its lease is a vote hold, too.
+    /// Updates the last confirmed round. The leader counts towards its own lease, so it takes a
+    /// vote hold too.
     pub(crate) fn advance_confirmed(&mut self) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -127,7 +129,7 @@ impl Raft {
         }
     }
 
-    /// The leader's timers.
+    /// Advances the leader's transfer, check-quorum and heartbeat timers.
     pub(crate) fn tick_leader(&mut self) {
         let limit = self.config.election_ticks_min;
         let RoleState::Leader(lead) = &mut self.role_state else {
@@ -152,7 +154,7 @@ impl Raft {
             lead.heartbeat_elapsed = 0;
             let since = lead.heartbeat_seq;
             for progress in lead.progress.values_mut() {
-                // Whoever is sent appends and answers them in time needs no heartbeats.
+                // A peer that receives appends and replies in time needs no heartbeats.
                 let is_busy = progress.sent && progress.echoed >= since;
                 progress.heartbeat_due |= !is_busy;
                 progress.sent = false;
@@ -164,7 +166,7 @@ impl Raft {
         }
     }
 
-    /// Steps down if no quorum was heard since the last time.
+    /// Steps down if no quorum has replied since the last check.
     fn check_quorum(&mut self) {
         let RoleState::Leader(lead) = &self.role_state else {
             return;
@@ -190,10 +192,10 @@ impl Raft {
         }
     }
 
-    /// Whether this leader is reluctant, and has not made an entry durable since the last check that
-    /// the others have committed without it. It cannot apply that entry, so a transfer would never come
-    /// to its end; that most others have it shows that one of them can lead. So it gives up. Where
-    /// nobody can write, nothing is committed, and the leader stays.
+    /// Returns whether this low-priority leader should step down because, since the last check, it
+    /// has failed to persist an entry that the others committed without it. It cannot apply that
+    /// entry, so a transfer would never finish. A majority has the entry, so one of those peers can
+    /// lead. If no peer can write, nothing is committed and the leader stays.
     fn is_left_behind(&mut self) -> bool {
         let (durable, commit) = (self.persistence.durable(), self.log.commit());
         let is_willing = self.is_willing();
@@ -208,7 +210,7 @@ impl Raft {
         before == Some(durable)
     }
 
-    /// A reluctant leader begins a transfer to a voter that it has not asked yet.
+    /// Starts a transfer from a low-priority leader to a caught-up voter that it has not tried yet.
     fn offer_leadership(&mut self) {
         if self.is_willing() {
             return;
@@ -231,8 +233,9 @@ impl Raft {
         }
     }
 
-    /// Answers a [`Fetch`]: entries from `fetch.from` on without a gap; empty if they are gone (the
-    /// log was cut, and [`Raft::compact`] is on its way): a peer that needs them needs a snapshot.
+    /// Answers a [`Fetch`] with consecutive entries starting at `fetch.from`. Pass no entries if
+    /// the log was compacted and the [`Raft::compact`] call is still pending. A peer that needs
+    /// those entries is then sent a snapshot.
     pub fn provide(&mut self, fetch: Fetch, entries: Vec<Entry>) {
         for (entry, index) in entries.iter().zip(fetch.from.0..) {
             let term = self.log.term(LogIndex(index));
@@ -276,7 +279,7 @@ impl Raft {
         }
     }
 
-    /// The transport lost its connection to this peer; what was in flight may be lost.
+    /// Reports that the transport lost its connection to `peer`, so messages in flight may be lost.
     pub fn on_unreachable(&mut self, peer: PeerId) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -285,7 +288,7 @@ impl Raft {
             && progress.state != PeerState::Snapshot
         {
             progress.probe(LogIndex(0));
-            // The next heartbeat finds out whether the peer is back.
+            // The next heartbeat detects whether the peer is reachable again.
             progress.probing = true;
         }
         if lead
@@ -297,8 +300,8 @@ impl Raft {
         }
     }
 
-    /// Answers a [`SnapshotRequest`]: the snapshot ending in this entry was handed to the peer,
-    /// or failed to be.
+    /// Answers a [`SnapshotRequest`] with the last entry of the delivered snapshot, or with a
+    /// failure.
     pub fn on_snapshot_status(&mut self, peer: PeerId, result: Result<EntryId, SnapshotFailed>) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -311,14 +314,14 @@ impl Raft {
         }
         let next = result.map_or(LogIndex(0), |last| last.index.next());
         progress.probe(next.min(self.log.last().index.next()));
-        // The peer may still be installing it: the next heartbeat probes, not sooner.
+        // The peer may still be installing the snapshot, so wait for the next heartbeat to probe.
         progress.probing = true;
     }
 }
 
 impl Message {
-    /// The [`Snapshot`] message that the driver of the receiver steps once the
-    /// snapshot's data is there.
+    /// Creates the [`Snapshot`] message that the receiver's driver steps once the snapshot's data
+    /// has arrived.
     pub fn snapshot(from: PeerId, to: PeerId, term: Term, metadata: SnapshotMetadata) -> Message {
         let body = MessageBody::Snapshot(Snapshot { metadata });
         Message {

@@ -1,4 +1,4 @@
-//! What a leader is asked for by its clients: proposals, reads, a transfer.
+//! Client requests to a leader: proposals, reads and leader transfers.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use crate::ready::ReadId;
 use crate::types::{Entry, EntryId, Payload, PeerId};
 
 impl Raft {
-    /// Appends a command to the log, if this is the leader. The returned id is the command's for
-    /// ever: it is done when an entry of that id is applied, and was not done when another
-    /// entry is applied at that index.
+    /// Appends a command to the log if this peer is the leader. The returned id identifies the
+    /// command permanently. The command has taken effect once an entry with that id is applied, and
+    /// is lost if a different entry is applied at that index.
     pub fn propose(&mut self, command: Bytes) -> Result<EntryId, ProposeError> {
         let leader = self.leader;
         let RoleState::Leader(lead) = &self.role_state else {
@@ -35,8 +35,8 @@ impl Raft {
         Ok(self.append_own(payload))
     }
 
-    /// Followers need not hear at once when the entry that was proposed last is committed: the next append or
-    /// heartbeat tells them. That spares two of the four messages that a single command takes for each follower.
+    /// Defers notifying followers of the last proposed entry's commit until the next append or
+    /// heartbeat. This saves two of the four messages per follower that a single command needs.
     pub fn defer_commit_notice(&mut self) {
         let last = self.log.last().index;
         if let RoleState::Leader(lead) = &mut self.role_state {
@@ -47,8 +47,8 @@ impl Raft {
         }
     }
 
-    /// Asks for the index from which a read that arrived now is current (§6.4). The answer is
-    /// in [`Ready::reads`](crate::Ready) or [`Ready::failed_reads`](crate::Ready).
+    /// Requests the index at which a read arriving at `now` is linearizable (§6.4). The result
+    /// appears in [`Ready::reads`](crate::Ready) or [`Ready::failed_reads`](crate::Ready).
     pub fn read_index(&mut self, id: ReadId, now: Duration) -> Result<(), ReadError> {
         self.observe(now);
         self.wake_leader();
@@ -66,8 +66,9 @@ impl Raft {
         Ok(())
     }
 
-    /// Hands leadership to another voter: stops proposing and reading, voids the lease, lets the
-    /// target catch up, then tells it to campaign. Given up after `election_ticks_min` ticks.
+    /// Transfers leadership to another voter. The leader rejects proposals and reads, gives up its
+    /// lease, waits for the target to catch up, and then asks it to campaign. The transfer is
+    /// aborted after `election_ticks_min` ticks.
     pub fn transfer_leader(&mut self, target: PeerId, now: Duration) -> Result<(), TransferError> {
         self.observe(now);
         self.wake_leader();

@@ -1,4 +1,4 @@
-//! The sending end of replication: what each peer is due, in one round.
+//! The sending side of replication: builds the messages for all peers in one round.
 
 use std::mem;
 
@@ -10,7 +10,7 @@ use crate::status::PeerState;
 use crate::types::{Entry, EntryId, LogIndex, PeerId};
 
 impl Raft {
-    /// Sends every peer what it is due, in one round.
+    /// Sends every peer its pending entries or a heartbeat, in one round.
     pub(crate) fn replicate(&mut self) {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -26,7 +26,7 @@ impl Raft {
         };
         lead.progress = peers;
         if is_alone {
-            // Nobody needs to be asked.
+            // A single voter confirms its own round without sending any message.
             lead.current_round(self.now, self.config.vote_hold);
         }
         self.advance_confirmed();
@@ -55,8 +55,8 @@ impl Raft {
         progress.sent |= is_sent;
     }
 
-    /// The next entries to send to this peer, if there are any, they fit its window, and they are
-    /// at hand; what is not at hand is asked for.
+    /// Returns the next entries to send to `peer`, if they are in memory and fit its window.
+    /// Requests a fetch or a snapshot for entries that are not in memory.
     fn next_entries(&mut self, peer: PeerId, progress: &mut Progress) -> Option<Vec<Entry>> {
         let config = &self.config;
         let room = progress.room(config.in_flight_bytes_max, config.in_flight_messages_max)?;
@@ -73,7 +73,7 @@ impl Raft {
         }
         let last = self.log.last().index;
         if progress.next > last {
-            // A peer that is probed is probed without entries, too.
+            // There are no entries to send. A probe then uses an empty append.
             return None;
         }
         let bytes_max = config.append_bytes_max.min(room);
@@ -114,7 +114,7 @@ impl Raft {
         };
         let round = lead.current_round(self.now, self.config.vote_hold);
         let is_blind = progress.state == PeerState::Snapshot;
-        // What was cut off cannot be asked about; whether the peer has all of it, can.
+        // Compacted entries cannot be probed, so probe at the truncation point instead.
         let index = progress.next.previous().max(self.log.truncated().index);
         let previous = if is_blind {
             EntryId::default()
@@ -137,8 +137,8 @@ impl Raft {
         self.send(peer, body, Wait::No);
     }
 
-    /// Tells the target of a transfer to campaign, once it has everything and everything here is
-    /// applied and answered.
+    /// Sends `TimeoutNow` to the transfer target once it has the whole log and this leader has
+    /// applied all entries and confirmed all reads.
     fn release_promises(&mut self) {
         let (last, applied) = (self.log.last().index, self.log.applied());
         let RoleState::Leader(lead) = &mut self.role_state else {

@@ -1,4 +1,4 @@
-//! What a group can be asked about itself.
+//! Types that describe a group's current state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::message::Seq;
 use crate::types::{Configuration, EntryId, HardState, LogIndex, PeerId, Term};
 
-/// What a peer is at the moment.
+/// A peer's current role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Follows a leader, or waits for one.
@@ -14,66 +14,67 @@ pub enum Role {
     Follower,
     /// Asks whether it could win an election.
     PreCandidate,
-    /// Stands for election in the current term.
+    /// Campaigns for election in the current term.
     Candidate,
     /// Leads the current term.
     Leader,
 }
 
-/// The right of a leader to serve reads without asking anybody.
+/// A leader's right to serve reads without contacting a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The term it was won in.
+    /// The term in which the lease was granted.
     pub term: Term,
-    /// A read whose snapshot is taken before this time of the own monotonic clock is current.
+    /// The expiry time on the leader's monotonic clock. A read whose snapshot is taken earlier is
+    /// linearizable.
     pub valid_until: Duration,
 }
 
-/// A picture of a group, for status pages and tests. It copies; not for hot paths.
+/// A copy of a group's state, for status pages and tests. Not for hot paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// This peer.
+    /// This peer's id.
     pub id: PeerId,
-    /// Its role.
+    /// This peer's role.
     pub role: Role,
     /// The leader, if known.
     pub leader: Option<PeerId>,
     /// Term, vote, commit index.
     pub hard_state: HardState,
-    /// Applied up to here.
+    /// The applied index.
     pub applied: LogIndex,
-    /// Durable in the own log up to here.
+    /// The last index that is durable in this peer's log.
     pub durable: LogIndex,
     /// The last entry of the log.
     pub last: EntryId,
-    /// Where the log was cut.
+    /// The last entry removed from the log by compaction or a snapshot.
     pub truncated: EntryId,
     /// Bytes of entries in memory.
     pub memory_bytes: usize,
     /// Bytes proposed by this leader and not committed.
     pub uncommitted_bytes: usize,
-    /// The membership in force.
+    /// The current membership.
     pub configuration: Configuration,
-    /// Of a leader: how far each other peer is. Else empty.
+    /// The progress of every other peer. Empty unless this peer leads.
     pub peers: BTreeMap<PeerId, PeerStatus>,
-    /// Of a leader: the peer that its leadership is being transferred to.
+    /// On a leader, the target of the leader transfer in progress.
     pub transfer: Option<PeerId>,
-    /// Of a leader: the last round sent.
+    /// On a leader, the last round sent.
     pub seq: Seq,
-    /// Of a leader: the last round that a quorum echoed.
+    /// On a leader, the last round that a quorum echoed.
     pub confirmed: Seq,
-    /// Of a leader: its lease.
+    /// On a leader, the current lease.
     pub lease: Option<Lease>,
-    /// Until then this peer neither votes nor campaigns.
+    /// The time until which this peer neither votes nor campaigns.
     pub vote_hold_until: Duration,
 }
 
-/// How far a peer is, as its leader knows.
+/// A peer's replication progress, as known to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// How it is being replicated to.
+    /// The peer's replication mode.
     pub state: PeerState,
-    /// Durable there up to here.
+    /// The last index known to be durable on the peer.
     pub matched: LogIndex,
     /// The next entry to send.
     pub next: LogIndex,
@@ -81,17 +82,17 @@ pub struct PeerStatus {
     pub in_flight_bytes: usize,
     /// Appends sent and not acknowledged.
     pub in_flight_messages: usize,
-    /// Heard from since the last check of the quorum.
+    /// Whether the peer has replied since the last quorum check.
     pub active: bool,
 }
 
-/// How a peer is being replicated to.
+/// The mode in which the leader replicates to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// Where its log agrees is being found out, one append at a time.
+    /// The leader searches for the last matching entry, one append at a time.
     Probe,
     /// Appends are pipelined.
     Replicate,
-    /// It is being sent a snapshot; no appends but heartbeats.
+    /// A snapshot is in flight. The peer receives only heartbeats.
     Snapshot,
 }

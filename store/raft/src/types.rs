@@ -1,18 +1,20 @@
 //! Values of one Raft group: ids, entries, durable state, configurations.
 //!
-//! These are shared with the log (`tinykv-wal`) and the driver (`tinykv-replica`); they carry no
-//! behaviour beyond what keeps them well formed.
+//! These types are shared with the log (`tinykv-wal`) and the driver (`tinykv-replica`). They have
+//! no behaviour beyond keeping themselves well formed.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A Raft group of a process; for a store this is the region's id. Never 0, never reused.
+/// The id of a Raft group within a process. On a store, this is the region's id. Never 0, never
+/// reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
-/// A member of a Raft group. Unique over the life of a cluster: a replaced peer gets a new id.
+/// The id of a Raft group member. Unique over the life of a cluster: a replacement peer gets a new
+/// id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerId(pub u64);
 
@@ -25,21 +27,22 @@ pub struct Term(pub u64);
 pub struct LogIndex(pub u64);
 
 impl LogIndex {
-    /// The position after this one.
+    /// Returns the next index.
     pub fn next(self) -> LogIndex {
         LogIndex(self.0 + 1)
     }
 
-    /// The position before this one; 0 stays 0.
+    /// Returns the previous index, saturating at 0.
     pub fn previous(self) -> LogIndex {
         LogIndex(self.0.saturating_sub(1))
     }
 }
 
-/// Names one entry for ever: two entries with the same index and term are the same (R2).
+/// The permanent identity of an entry: two entries with the same index and term are identical (R2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
-    /// Compared first: a log that ends in a later term is more up to date (Raft §5.4.1).
+    /// The entry's term. It is compared first, because a log that ends in a later term is more up
+    /// to date (Raft §5.4.1).
     pub term: Term,
     /// Position in the log.
     pub index: LogIndex,
@@ -50,23 +53,24 @@ pub struct EntryId {
 pub struct Entry {
     /// Term and index.
     pub id: EntryId,
-    /// What the entry says.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// The empty entry by which a new leader commits what its predecessors left (Raft §5.4.2).
+    /// The empty entry with which a new leader commits the entries of earlier terms (Raft §5.4.2).
     Empty,
-    /// A command of the state machine, encoded once at the edge and shared from there on.
+    /// A state machine command, encoded once by the proposer and then shared without copying.
     Command(Bytes),
-    /// A change of the group's membership; in force when it is applied.
+    /// A change of the group's membership, which takes effect when applied.
     Membership(MembershipChange),
 }
 
 impl Entry {
-    /// Bytes this entry counts for in every limit: its payload and a fixed overhead.
+    /// Returns the entry's size in bytes as counted by every limit: its payload plus a fixed
+    /// overhead.
     pub fn size(&self) -> usize {
         const OVERHEAD: usize = 24;
         OVERHEAD
@@ -81,44 +85,46 @@ impl Entry {
 /// A change of membership as one entry of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// What changes; no peer is named twice. One step in a simple change; several need joint
-    /// consensus; none leaves the joint configuration that is in force.
+    /// The steps of the change, at most one per peer. A simple change has one step, and several
+    /// steps need joint consensus. An empty list leaves the current joint configuration.
     pub steps: Vec<MembershipStep>,
-    /// What the driver wants to know when the change is applied (for example the store of a new
-    /// peer). Opaque to Raft.
+    /// Data that the driver needs when the change is applied, such as a new peer's store. Opaque to
+    /// Raft.
     pub context: Bytes,
 }
 
 /// One step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// The peer votes from now on; a learner is promoted.
+    /// Adds the peer as a voter, or promotes a learner.
     AddVoter(PeerId),
-    /// The peer receives the log and does not vote; a voter is demoted.
+    /// Adds the peer as a learner, which receives the log but does not vote, or demotes a voter.
     AddLearner(PeerId),
-    /// The peer leaves the group.
+    /// Removes the peer from the group.
     Remove(PeerId),
 }
 
-/// What has to be durable before a message that depends on it leaves (D1).
+/// The state that must be durable before any message that depends on it is sent (D1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term seen; never regresses.
     pub term: Term,
-    /// Whom this peer voted for in `term`.
+    /// The peer that this peer voted for in `term`.
     pub vote: Option<PeerId>,
-    /// Known committed. An increase by itself need not be written and may be lost; one that comes
-    /// with entries in the same [`Ready`](crate::Ready) must become durable with them, not later:
-    /// who holds a membership change in its log must know that the one before it is committed.
+    /// The highest index known to be committed. An increase on its own need not be written and may
+    /// be lost. An increase in the same [`Ready`](crate::Ready) as entries must become durable with
+    /// them, because a peer that logs a membership change must know that the previous one is
+    /// committed.
     pub commit: LogIndex,
 }
 
-/// Who belongs to a group, as of one applied index.
+/// A group's membership as of one applied index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Peers whose majority decides.
+    /// The voters, a majority of which forms a quorum.
     pub voters: BTreeSet<PeerId>,
-    /// In a joint configuration the outgoing voters, whose majority must agree too; else empty.
+    /// The outgoing voters of a joint configuration, a majority of which must also agree. Otherwise
+    /// empty.
     pub voters_outgoing: BTreeSet<PeerId>,
     /// Peers that receive the log without a vote.
     pub learners: BTreeSet<PeerId>,
@@ -126,7 +132,7 @@ pub struct Configuration {
     pub learners_next: BTreeSet<PeerId>,
 }
 
-/// One run of the log: entries from `first` up to the next run's `first` have this term.
+/// A run of same-term entries, from `first` up to the next run's `first`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TermStart {
     /// The term of every entry of the run.
@@ -135,7 +141,7 @@ pub struct TermStart {
     pub first: LogIndex,
 }
 
-/// What a snapshot stands for.
+/// The log position and membership that a snapshot represents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMetadata {
     /// The last entry the snapshot contains.

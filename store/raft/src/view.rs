@@ -1,4 +1,4 @@
-//! What a group can be asked about itself.
+//! Read-only accessors for a group's state.
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -7,9 +7,10 @@ use crate::status::{Lease, PeerStatus, Role, Status};
 use crate::types::{Configuration, EntryId, LogIndex, PeerId, Term};
 
 impl Raft {
-    /// The lease, if there is one; compare `valid_until` with the clock *after* taking the
-    /// read's snapshot. `None` before the first entry of the term is applied here. It changes with
-    /// any input: publish it after every batch of input, before sending what that caused.
+    /// Returns the lease, if any. Compare `valid_until` with the clock *after* taking the read's
+    /// snapshot. There is no lease until this peer has applied the first entry of its term. Any
+    /// input can change the lease, so publish it after every batch of input, before sending the
+    /// resulting messages.
     pub fn lease(&self) -> Option<Lease> {
         let RoleState::Leader(lead) = &self.role_state else {
             return None;
@@ -31,7 +32,7 @@ impl Raft {
         })
     }
 
-    /// A picture of the group.
+    /// Returns a copy of the group's state.
     pub fn status(&self) -> Status {
         let lead = match &self.role_state {
             RoleState::Leader(lead) => Some(lead),
@@ -65,7 +66,7 @@ impl Raft {
         }
     }
 
-    /// Of a leader: how far a peer is.
+    /// Returns the replication progress of `peer`, if this peer is the leader.
     pub fn peer_status(&self, peer: PeerId) -> Option<PeerStatus> {
         match &self.role_state {
             RoleState::Leader(lead) => Some(lead.progress.get(&peer)?.status()),
@@ -73,12 +74,12 @@ impl Raft {
         }
     }
 
-    /// This peer's id.
+    /// Returns this peer's id.
     pub fn id(&self) -> PeerId {
         self.config.id
     }
 
-    /// The role of this peer.
+    /// Returns this peer's role.
     pub fn role(&self) -> Role {
         match self.role_state {
             RoleState::Follower => Role::Follower,
@@ -88,17 +89,17 @@ impl Raft {
         }
     }
 
-    /// The current term.
+    /// Returns the current term.
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// The leader of the current term, if known.
+    /// Returns the leader of the current term, if known.
     pub fn leader(&self) -> Option<PeerId> {
         self.leader
     }
 
-    /// The peer that this leader hands its leadership to.
+    /// Returns the target of the leader transfer in progress, if any.
     pub fn transferring(&self) -> Option<PeerId> {
         match &self.role_state {
             RoleState::Leader(lead) => lead.transfer.as_ref().map(|transfer| transfer.target),
@@ -106,7 +107,7 @@ impl Raft {
         }
     }
 
-    /// Known committed up to here.
+    /// Returns the highest index known to be committed.
     pub fn commit(&self) -> LogIndex {
         self.log.commit()
     }
@@ -116,22 +117,23 @@ impl Raft {
         self.persistence.durable()
     }
 
-    /// Applied up to here.
+    /// Returns the applied index.
     pub fn applied(&self) -> LogIndex {
         self.log.applied()
     }
 
-    /// The last entry of the log.
+    /// Returns the id of the last entry in the log.
     pub fn last(&self) -> EntryId {
         self.log.last()
     }
 
-    /// The term of the entry at `index`, if it is in the log (or is the one it was cut at).
+    /// Returns the term of the entry at `index`, if it is in the log or is the last compacted
+    /// entry.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.log.term(index)
     }
 
-    /// The membership in force.
+    /// Returns the current membership.
     pub fn configuration(&self) -> &Configuration {
         &self.configuration
     }

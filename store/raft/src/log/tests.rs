@@ -1,4 +1,4 @@
-//! The log against a naive one, and the corners of its runs.
+//! Compares the log with a naive model, and tests edge cases of its term runs.
 
 use super::*;
 use crate::types::{Configuration, Payload};

@@ -1,5 +1,5 @@
-//! What comes from outside and cannot be right: settings that contradict themselves, and messages
-//! that no correct peer sends. Refused with a reason, and nothing changes.
+//! Invalid input: inconsistent settings, and messages that no correct peer sends. Each is rejected
+//! with a reason and changes nothing.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ fn from(peer: u64, term: u64, body: MessageBody) -> Message {
     }
 }
 
-/// The message is refused, and changes nothing.
+/// Asserts that the message is rejected and changes nothing, and returns the error.
 fn refused(message: Message) -> StepError {
     let mut raft = follower();
     let before = raft.status();
@@ -125,7 +125,7 @@ fn messages_that_do_not_belong_here_are_refused() {
     assert!(matches!(refused(own), StepError::WrongReceiver { .. }));
 }
 
-/// One message must not lead a group to where there are no terms left.
+/// A single message must not exhaust a group's term numbers.
 #[test]
 fn terms_that_nobody_can_have_reached_are_refused() {
     let leap = 1 << 32;

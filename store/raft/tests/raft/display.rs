@@ -1,4 +1,4 @@
-//! How scripts show what happens.
+//! Formats messages, Readys and states for script output.
 
 use std::fmt::Write as _;
 
@@ -145,7 +145,7 @@ fn optional(peer: Option<PeerId>) -> String {
     peer.map_or("none".to_owned(), |peer| peer.to_string())
 }
 
-/// What a Ready asks for, a line each.
+/// Formats a Ready, one line per action.
 pub fn ready(id: PeerId, ready: &Ready) -> Vec<String> {
     let number = ready.number.0;
     let mut lines = Vec::new();
@@ -209,7 +209,7 @@ pub fn ready(id: PeerId, ready: &Ready) -> Vec<String> {
     lines
 }
 
-/// A node's state, its first line for itself and one for each peer.
+/// Formats a node's state: one line for the node and one for each peer.
 pub fn status(status: &Status) -> Vec<String> {
     let mut lines = vec![format!(
         "{} {} term {} leader {} vote {} commit {} applied {} durable {} last {}",

@@ -1,5 +1,5 @@
-//! Tests of the core from outside: golden scripts named after situations, and a simulation of a
-//! group under faults. Both drive the nodes of `node`, whose disks forget what was not synced.
+//! Black-box tests of the core: golden scripts named after situations, and a simulation of a group
+//! under faults. Both drive the nodes of `node`, whose disks lose unsynced writes in a crash.
 
 #![expect(unreachable_pub, reason = "modules of one test binary")]
 

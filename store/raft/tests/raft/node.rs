@@ -1,5 +1,5 @@
-//! A driver as small as it can be: one peer, its disk, and its state machine, where every step
-//! that takes time in a real process is a call of its own.
+//! A minimal driver: one peer, its disk and its state machine. Every step that takes time in a real
+//! process is a separate call.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tinykv_raft::{
     TermStart,
 };
 
-/// One peer with everything around it.
+/// One peer with its disk, state machine and pending work.
 pub struct Node {
     pub id: PeerId,
     pub config: Config,
@@ -19,15 +19,15 @@ pub struct Node {
     pub disk: Disk,
     /// Writes handed to the disk and not durable yet, oldest first.
     pub writes: VecDeque<Write>,
-    /// Durable writes, their messages on their way, that the peer has not been told of.
+    /// Durable writes whose messages were sent, but that are not yet reported to the peer.
     pub unnoticed: VecDeque<Write>,
     /// The state machine in memory.
     pub machine: Machine,
-    /// Committed entries handed out and not applied yet.
+    /// Committed entries waiting for apply.
     pub to_apply: VecDeque<Entry>,
-    /// Entries asked for.
+    /// Pending entry fetches.
     pub fetches: Vec<Fetch>,
-    /// Snapshots asked for.
+    /// Pending snapshot requests.
     pub snapshots: Vec<SnapshotRequest>,
     /// Confirmed reads that wait for apply.
     pub reads: Vec<ReadReady>,
@@ -35,7 +35,7 @@ pub struct Node {
     received: Option<Machine>,
 }
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     pub hard_state: HardState,
@@ -47,7 +47,7 @@ pub struct Disk {
     pub birth: Option<Birth>,
 }
 
-/// A state machine that remembers where it is, and a digest of how it came there.
+/// A state machine that tracks its applied entry and a digest of its history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     pub applied: EntryId,
@@ -55,7 +55,7 @@ pub struct Machine {
     pub digest: u64,
 }
 
-/// One Ready on its way to the disk.
+/// One Ready that is being written to disk.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub number: ReadyNumber,
@@ -65,7 +65,7 @@ pub struct Write {
     pub messages: Vec<Message>,
 }
 
-/// A message on the network, with a snapshot's data beside it.
+/// A message on the network, with the snapshot's data if it has any.
 #[derive(Clone, Debug)]
 pub struct Packet {
     pub message: Message,
@@ -106,7 +106,7 @@ impl Node {
         }
     }
 
-    /// Starts from the disk; `tail` entries of it are handed over, the rest must be fetched.
+    /// Starts from the disk. The core receives the last `tail` entries and must fetch the rest.
     pub fn start(&mut self, now: Duration, tail: usize) {
         assert!(self.raft.is_none(), "{} runs already", self.id);
         let Disk {
@@ -132,7 +132,7 @@ impl Node {
         self.raft = Some(Raft::new(self.config.clone(), initial));
     }
 
-    /// Everything that is not durable is gone; of the writes under way the first `kept` made it.
+    /// Crashes the node, losing all volatile state. The first `kept` writes in flight survive.
     pub fn crash(&mut self, kept: usize) {
         for _ in 0..kept.min(self.writes.len()) {
             let write = self.writes.pop_front().expect("counted");
@@ -152,7 +152,7 @@ impl Node {
         self.raft.as_mut().expect("the node runs")
     }
 
-    /// Steps a message; the data of a snapshot is kept aside until it is wanted.
+    /// Steps a message. A snapshot's data is held until the core accepts it.
     pub fn deliver(&mut self, packet: Packet, now: Duration) -> Result<(), tinykv_raft::StepError> {
         if let Some(data) = packet.data {
             self.received = Some(data);
@@ -160,7 +160,7 @@ impl Node {
         self.raft().step(packet.message, now)
     }
 
-    /// Takes one Ready, and queues what it asks for.
+    /// Takes one Ready and queues its work.
     pub fn ready(&mut self, now: Duration) -> Option<Ready> {
         let ready = self.raft().ready(now)?;
         self.to_apply.extend(ready.committed.iter().cloned());
@@ -187,15 +187,15 @@ impl Node {
         Some(ready)
     }
 
-    /// The oldest write becomes durable, and the peer is told; returns it.
+    /// Makes the oldest write durable, reports it to the peer and returns it.
     pub fn persist(&mut self) -> Option<Write> {
         let write = self.sync()?;
         while self.notice().is_some() {}
         Some(write)
     }
 
-    /// The oldest write becomes durable, and its messages may leave; the peer hears of it by
-    /// [`Node::notice`], after others may have answered.
+    /// Makes the oldest write durable, so that its messages may be sent. [`Node::notice`] reports
+    /// it to the peer later, possibly after other peers have replied.
     pub fn sync(&mut self) -> Option<Write> {
         let write = self.writes.pop_front()?;
         self.disk.take(&write);
@@ -203,7 +203,7 @@ impl Node {
         Some(write)
     }
 
-    /// The peer hears of the oldest durable write that it does not know of; returns it.
+    /// Reports the oldest unreported durable write to the peer and returns it.
     pub fn notice(&mut self) -> Option<Write> {
         let write = self.unnoticed.pop_front()?;
         self.raft().on_persisted(write.number);
@@ -215,7 +215,7 @@ impl Node {
         Some(write)
     }
 
-    /// Applies the oldest entry handed out; returns it.
+    /// Applies the oldest committed entry and returns it.
     pub fn apply(&mut self) -> Option<Entry> {
         let entry = self.to_apply.pop_front()?;
         self.machine.apply(&entry);
@@ -227,19 +227,19 @@ impl Node {
         Some(entry)
     }
 
-    /// What is applied survives a crash from now on.
+    /// Makes the applied state durable.
     pub fn flush(&mut self) {
         self.disk.machine = self.machine.clone();
     }
 
-    /// Cuts the log up to `upto`, at most what is flushed.
+    /// Compacts the log up to `upto`, capped at the flushed index.
     pub fn compact(&mut self, upto: LogIndex) {
         self.cut_disk(upto);
         let upto = self.disk.truncated.index;
         self.raft().compact(upto);
     }
 
-    /// The log on disk is cut, at most to what is flushed; the peer hears of it later.
+    /// Compacts the log on disk, capped at the flushed index, without notifying the peer.
     pub fn cut_disk(&mut self, upto: LogIndex) {
         let upto = upto.min(self.disk.machine.applied.index);
         if let Some(term) = self.raft().term_at(upto) {
@@ -272,7 +272,7 @@ impl Node {
         count
     }
 
-    /// The snapshot that answers a request.
+    /// Builds the snapshot for a request.
     pub fn snapshot(&mut self, request: SnapshotRequest) -> Packet {
         let data = self.machine.clone();
         assert!(

@@ -1,5 +1,5 @@
-//! The tables of `PARITY.md` are complete: no row is empty, what they name exists, and at most a
-//! quarter of each suite is said not to apply.
+//! Checks that the tables of `PARITY.md` are complete: no row is empty, the named tests exist, and
+//! at most a quarter of each suite is marked as not applicable.
 
 use std::fs;
 use std::path::Path;
@@ -44,7 +44,7 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// A script, or a test function.
+/// Returns whether `name` is a script or a test function.
 fn exists(tests: &Path, sources: &str, name: &str) -> bool {
     tests.join("scripts").join(name).is_file() || sources.contains(&format!("fn {name}("))
 }

@@ -1,8 +1,8 @@
-//! Golden scripts: several nodes, a network that delivers when told, and every step by hand.
+//! Golden scripts: several nodes and a network, with every step and delivery triggered explicitly.
 //!
-//! `UPDATE_GOLDENFILES=1` records; what is recorded must then be read and found right.
+//! `UPDATE_GOLDENFILES=1` records the output, which must then be reviewed.
 //!
-//! | command | what it does |
+//! | command | effect |
 //! | --- | --- |
 //! | `cluster nodes=3 [learners=1] [spares=1] [restarted=yes] [joint_exit=driver] [<setting>=n]` | new nodes, started; the last are learners, then spares without a configuration |
 //! | `tick [id…] [n=1]` | n times: 50 ms pass, and the nodes (default all) tick |
@@ -12,14 +12,14 @@
 //! | `change id [add-voter\|add-learner\|remove peer]…` | proposes a membership change; without steps: to leave the joint configuration |
 //! | `forget-leader id`, `reluctant id`, `willing id`, `hibernate id`, `wake id` | calls |
 //! | `ready [id…]`, `persist [id…] [n=]`, `apply [id…] [n=]`, `flush id`, `provide [id…]` | the driver's steps |
-//! | `deliver\|drop\|duplicate [from=] [to=] [n=]` | what is on the network, in order |
+//! | `deliver\|drop\|duplicate [from=] [to=] [n=]` | acts on the messages in flight, in order |
 //! | `isolate id`, `heal` | messages to and from the node are lost while isolated |
 //! | `settle [id…] [quiet=true]` | ready, persist, provide, apply, deliver until nothing happens |
 //! | `lead id` | makes the node the leader, quietly |
 //! | `snapshot id peer`, `snapshot-status id peer ok\|failed`, `unreachable id peer` | calls |
-//! | `cut id upto` | the log on disk is cut, and the core does not know yet |
+//! | `cut id upto` | compacts the log on disk without notifying the core |
 //! | `compact id upto`, `crash id [kept=n]`, `restart id [tail=n]` | |
-//! | `status [id…]`, `log [id…]`, `lease id`, `members [id…]`, `vote_holdd id`, `dismissal id`, `network`, `reads id` | shows |
+//! | `status [id…]`, `log [id…]`, `lease id`, `members [id…]`, `promised id`, `dismissal id`, `network`, `reads id` | shows |
 
 mod runner;
 

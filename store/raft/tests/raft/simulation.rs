@@ -1,7 +1,7 @@
 //! A group under faults, with every invariant checked after every event.
 //!
-//! Each seed draws its own environment: how many voters, how lossy the network, how slow the
-//! disks, how wrong the clocks. `TINYKV_SEEDS=n` runs n seeds, `TINYKV_SEED=s` replays one.
+//! Each seed selects its own environment: the number of voters, message loss, disk latency and
+//! clock drift. `TINYKV_SEEDS=n` runs n seeds, `TINYKV_SEED=s` replays one.
 
 mod checks;
 mod environment;

@@ -16,7 +16,7 @@ fn peer(id: u64, seed: u64) -> Raft {
     Raft::new(config, Initial::new(configuration, Duration::ZERO))
 }
 
-/// Ticks until each of the next campaigns.
+/// Returns the ticks before each of the next `count` campaigns.
 fn waits(raft: &mut Raft, count: usize) -> Vec<u32> {
     let mut now = Duration::ZERO;
     let mut waits = Vec::new();

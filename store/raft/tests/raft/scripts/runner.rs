@@ -18,12 +18,12 @@ use crate::node::{Node, Packet};
 
 const TICK: Duration = Duration::from_millis(50);
 
-/// What a script drives.
+/// The nodes and the network that a script drives.
 #[derive(Default)]
 pub struct Cluster {
     now: Duration,
     nodes: BTreeMap<PeerId, Node>,
-    /// On its way, in the order it was sent.
+    /// Messages in flight, in send order.
     network: Vec<Packet>,
     isolated: BTreeSet<PeerId>,
     output: String,
@@ -153,7 +153,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The nodes named, or all that run.
+    /// Returns the named nodes, or all running nodes.
     fn running(&self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<PeerId>, Failure> {
         let mut named = Vec::new();
         while let Some(id) = args.next_pos() {
@@ -184,7 +184,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// One step of the driver; whether anything happened.
+    /// Runs one step of the driver and returns whether anything happened.
     fn drive(&mut self, what: &str, id: PeerId, count: usize) -> bool {
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("named by the script");

@@ -1,4 +1,4 @@
-//! What must hold after every event. The ids are those of the project's contract.
+//! The invariants checked after every event. The ids are those of the project's contract.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use tinykv_raft::{
 
 use crate::node::Node;
 
-/// The history that the invariants are about.
+/// The history against which the invariants are checked.
 #[derive(Default)]
 pub struct Checks {
-    /// R1: who led each term.
+    /// R1: the leader of each term.
     leaders: BTreeMap<Term, PeerId>,
     /// R2: every entry ever written, with the id before it.
     entries: BTreeMap<EntryId, (Entry, EntryId)>,
-    /// R3, R6: what leaders have committed.
+    /// R3, R6: the entries that leaders have committed.
     committed: BTreeMap<LogIndex, EntryId>,
-    /// R4: what was applied, with the digest of the state after it.
+    /// R4: the applied entries, each with the digest of the resulting state.
     applied: BTreeMap<LogIndex, (Entry, u64)>,
-    /// R5: votes that left their voter.
+    /// R5: the votes that were sent.
     votes: BTreeMap<(PeerId, Term), PeerId>,
     /// R5: the hard state on each disk.
     disks: BTreeMap<PeerId, HardState>,
     /// R5: term, commit and applied of each running node.
     seen: BTreeMap<PeerId, (Term, LogIndex, LogIndex)>,
-    /// C1: what a leader has applied, and so answered to clients.
+    /// C1: the highest index that a leader has applied, and thus acknowledged to clients.
     acknowledged: LogIndex,
-    /// R10: what was committed when each read arrived.
+    /// R10: the commit index when each read arrived.
     reads: BTreeMap<ReadId, LogIndex>,
 }
 
@@ -38,12 +38,12 @@ impl Checks {
         self.committed.keys().next_back().map_or(0, |index| index.0)
     }
 
-    /// The node crashed: what was volatile starts anew.
+    /// Forgets a crashed node's volatile state.
     pub fn forget(&mut self, id: PeerId) {
         self.seen.remove(&id);
     }
 
-    /// R5: what is on disk never goes back, and a term's vote never changes.
+    /// R5: the hard state on disk never regresses, and a term's vote never changes.
     pub fn disk(&mut self, node: &Node) {
         let new = node.disk.hard_state;
         let old = self.disks.insert(node.id, new).unwrap_or_default();
@@ -73,7 +73,7 @@ impl Checks {
         assert_eq!(vote, candidate, "R5: {voter} votes twice in term {term}");
     }
 
-    /// R2: an entry's id names its content and everything before it.
+    /// R2: an entry's id determines its content and all entries before it.
     pub fn ready(&mut self, node: &mut Node, ready: &Ready) {
         for entry in &ready.entries {
             let previous = entry.id.index.previous();
@@ -159,7 +159,7 @@ impl Checks {
         }
     }
 
-    /// What one node says about itself; whether it holds a lease.
+    /// Checks one node's reported state, and returns whether it holds a lease.
     pub fn node(&mut self, node: &mut Node, now: Duration) -> bool {
         let Some(raft) = &node.raft else { return false };
         let id = node.id;
@@ -185,7 +185,7 @@ impl Checks {
         true
     }
 
-    /// R1, R3, R8: how a leader was elected.
+    /// R1, R3, R8: checks a leader's election.
     fn elected(&mut self, node: &Node) {
         let raft = node.raft.as_ref().expect("it leads");
         let (id, term) = (node.id, raft.term());
@@ -205,7 +205,7 @@ impl Checks {
         }
     }
 
-    /// R3: a leader's log holds what was committed before.
+    /// R3: a leader's log contains all previously committed entries.
     fn check_has(&self, node: &Node, committed: EntryId) {
         let raft = node.raft.as_ref().expect("it leads");
         let is_there = raft.term_at(committed.index) == Some(committed.term)
@@ -218,7 +218,7 @@ impl Checks {
         );
     }
 
-    /// R3, R6, R7: what leaders have committed since the last event.
+    /// R3, R6, R7: checks the entries committed since the last event.
     pub fn commits(&mut self, nodes: &mut BTreeMap<PeerId, Node>) {
         let known = self
             .committed
@@ -272,8 +272,8 @@ impl Checks {
     }
 }
 
-/// Whether this holds for a majority of the voters, of both halves while they are joint. Written
-/// apart from the core's own count.
+/// Returns whether `holds` is true for a majority of the voters, in both halves of a joint
+/// configuration. Implemented independently of the core's quorum code.
 pub fn is_majority(configuration: &Configuration, holds: impl Fn(PeerId) -> bool) -> bool {
     let halves = [&configuration.voters, &configuration.voters_outgoing];
     halves.into_iter().all(|half| {

@@ -1,11 +1,11 @@
-//! What a seed draws: how bad it is, how wrong the clocks are; and what has happened.
+//! The fault rates and clock drifts selected by a seed, and counters of the events in a run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How bad it is, drawn from the seed. Chances are in 1/1000 of an event.
+/// The fault rates selected by the seed. Probabilities are per 1,000 events.
 pub struct Environment {
-    /// At most so many microseconds pass between two events.
+    /// Maximum microseconds between two events.
     pub pace: u64,
     pub loss: u64,
     pub duplication: u64,
@@ -24,7 +24,7 @@ pub struct Clock {
     pub next_tick: Duration,
 }
 
-/// What happened, so that a run that tests nothing is noticed; and a digest of everything.
+/// Event counts, which reveal a run that tests nothing, and a digest of the whole run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub events: BTreeMap<&'static str, u64>,

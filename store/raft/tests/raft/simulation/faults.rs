@@ -1,4 +1,4 @@
-//! What may happen to the nodes, and what operators do to them.
+//! Node faults and operator actions.
 
 use bytes::Bytes;
 use tinykv_raft::{Configuration, LeaderPriority, MembershipChange, MembershipStep, PeerId};
@@ -12,7 +12,7 @@ impl World {
         let id = self.random.one_of(&all).expect("there are nodes");
         match self.random.below(10) {
             0..3 => {
-                // Best while something is being written.
+                // Prefer a node that is writing.
                 let is_writing = |id: &PeerId| !self.nodes[id].writes.is_empty();
                 let writing: Vec<PeerId> = all.iter().copied().filter(is_writing).collect();
                 let id = self.random.one_of(&writing).unwrap_or(id);
@@ -23,7 +23,8 @@ impl World {
             }
             3..6 => all.into_iter().for_each(|id| self.restart(id)),
             6..8 => {
-                // A node alone, deaf or mute; or two that do not hear each other. Best a leader.
+                // Isolate a node in one or both directions, or two nodes from each other. Prefer a
+                // leader.
                 let id = match self.leader() {
                     Some(leader) if self.random.below(2) == 0 => leader,
                     _ => id,
@@ -55,7 +56,7 @@ impl World {
         }
     }
 
-    /// What a driver or an operator may do at any time.
+    /// Makes a random call that a driver or an operator may make at any time.
     pub(super) fn disturb(&mut self, id: PeerId) {
         let now = self.now(id);
         let all: Vec<PeerId> = self.nodes.keys().copied().collect();
@@ -89,14 +90,14 @@ impl World {
         }
     }
 
-    /// Everybody who has nothing to do sleeps, whatever the others do.
+    /// Hibernates every idle peer, regardless of the others.
     pub(super) fn sleep(&mut self) {
         let rafts = self.nodes.values_mut().filter_map(|it| it.raft.as_mut());
         let count = rafts.map(|raft| u64::from(raft.hibernate())).sum::<u64>();
         *self.counts.events.entry("sleep").or_default() += count;
     }
 
-    /// Everybody campaigns at once.
+    /// Makes all peers campaign at once.
     pub(super) fn storm(&mut self) {
         for (id, node) in &mut self.nodes {
             let now = self.clocks[id].at(self.real);
@@ -120,7 +121,7 @@ impl World {
                 break;
             };
             all.retain(|other| *other != peer);
-            // A newcomer is best a learner first, or the group waits for its snapshot.
+            // Prefer adding a new peer as a learner, or the group has to wait for its snapshot.
             let is_new = self.nodes[&peer].machine.configuration.voters.is_empty();
             steps.push(match self.random.below(4) {
                 0 => MembershipStep::AddVoter(peer),
@@ -149,8 +150,8 @@ impl World {
         }
     }
 
-    /// A leader dismisses a removed peer, which is gone for good; a new one may take its place. Not
-    /// while a change is under way that may bring it back: ids are never reused.
+    /// Permanently dismisses a removed peer, which a new one may replace. Skipped while a change in
+    /// progress may add the peer back, because ids are never reused.
     pub(super) fn dismiss(&mut self, leader: PeerId) {
         const DISMISSALS_MAX: usize = 4;
         let raft = self.nodes.get_mut(&leader).expect("up").raft();
@@ -170,7 +171,7 @@ impl World {
             self.dismissed.insert(id);
             self.count("dismissal");
             if !self.is_healed && self.random.below(2) == 0 {
-                // What nobody has on disk, nobody knows now.
+                // Crash all nodes, so that only durable state remains.
                 let all: Vec<PeerId> = self.nodes.keys().copied().collect();
                 all.into_iter().for_each(|id| self.crash(id));
             }

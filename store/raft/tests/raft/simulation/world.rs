@@ -1,4 +1,4 @@
-//! The nodes, their network and their clocks, and what may happen to them.
+//! The simulated nodes, network and clocks, and the events that drive them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,25 +14,25 @@ use super::environment::{Clock, Counts, Environment, Random};
 use crate::display;
 use crate::node::{Node, Packet};
 
-/// A group, its environment, and the history that the checks know.
+/// A group, its environment, and the history used by the checks.
 pub struct World {
     pub(super) random: Random,
     pub(super) nodes: BTreeMap<PeerId, Node>,
     pub(super) clocks: BTreeMap<PeerId, Clock>,
-    /// Real time, by which all clocks are wrong.
+    /// Real time, from which all node clocks drift.
     pub(super) real: Duration,
     pub(super) network: Vec<Packet>,
-    /// Messages that are delayed beyond all timeouts and partitions, and until when.
+    /// Messages delayed beyond all timeouts and partitions, by delivery time.
     pub(super) delayed: BTreeMap<(Duration, u64), Packet>,
     /// Directed links that lose everything.
     pub(super) cut: BTreeSet<(PeerId, PeerId)>,
-    /// Removed, dismissed by a leader, and gone for good.
+    /// Peers that were removed and permanently dismissed by a leader.
     pub(super) dismissed: BTreeSet<PeerId>,
-    /// Where a peer was last named in a proposed change.
+    /// The index of the last proposed change that named each peer.
     pub(super) named: BTreeMap<PeerId, LogIndex>,
     pub(super) environment: Environment,
     pub(super) is_healed: bool,
-    /// Clients ask nothing any more.
+    /// Whether clients have stopped sending requests.
     pub(super) is_quiet: bool,
     pub(super) next_command: u64,
     pub(super) checks: Checks,
@@ -108,7 +108,7 @@ impl World {
 
     pub(super) fn config(&mut self, id: PeerId) -> Config {
         let mut config = Config::new(id, self.random.next());
-        // Leaders that stay on long without a quorum, beside peers that campaign soon.
+        // Mix leaders that survive long without a quorum with peers that campaign early.
         config.election_ticks_min = self.random.pick(&[6, 10, 30]);
         config.election_ticks_max = 2 * config.election_ticks_min;
         config.append_bytes_max = 100;
@@ -130,7 +130,7 @@ impl World {
         self.clocks[&id].at(self.real)
     }
 
-    /// One event, and every check.
+    /// Runs one event and all checks.
     pub fn step(&mut self) {
         self.real += Duration::from_micros(self.random.below(self.environment.pace));
         self.tick_clocks();
@@ -176,7 +176,7 @@ impl World {
                 300.. if choice < 300 + persist => self.persist(id),
                 600.. if choice < 600 + apply => self.apply(id),
                 _ => {
-                    // The more is on its way, the more arrives: a latency, not a queue.
+                    // Deliver more when more is in flight, to model latency rather than a queue.
                     for _ in 0..=self.network.len() / 10 {
                         self.deliver();
                     }
@@ -186,7 +186,7 @@ impl World {
         self.check();
     }
 
-    /// One of those who believe to lead.
+    /// Returns one of the peers that believe they lead.
     pub(super) fn leader(&mut self) -> Option<PeerId> {
         let leads = |node: &&Node| {
             let raft = node.raft.as_ref();
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// Fetches and snapshots.
+    /// Serves pending fetches and snapshot requests.
     fn serve(&mut self, id: PeerId) {
         let is_failing = !self.is_healed && self.random.below(5) == 0;
         let is_served = self.is_healed || self.random.below(2) == 0;
@@ -282,8 +282,8 @@ impl World {
         }
     }
 
-    /// A voter is most likely to crash right after its vote has left: whatever it has forgotten
-    /// then shows when a request of the same term comes late.
+    /// Sends a packet. A voter is most likely to crash right after sending its vote, so that a late
+    /// request of the same term exposes any lost state.
     fn send(&mut self, packet: Packet) {
         self.checks.sent(&packet.message);
         let is_vote = matches!(
@@ -304,7 +304,7 @@ impl World {
         }
         let applied = node.machine.applied;
         let Some(write) = node.sync() else { return };
-        // The messages that waited for the disk may be answered before the peer hears of it.
+        // Replies to these messages may arrive before the peer learns that the write is durable.
         if write.install.is_some() || self.random.below(2) == 0 {
             node.notice();
         } else {
@@ -381,7 +381,7 @@ impl World {
         }
     }
 
-    /// What was delayed arrives, one at a time.
+    /// Delivers delayed messages, one at a time.
     fn deliver_delayed(&mut self) {
         if let Some(first) = self.delayed.first_entry()
             && first.key().0 <= self.real
@@ -416,7 +416,7 @@ impl World {
             );
         }
         if is_snapshot {
-            // The next Ready says whether its data is wanted.
+            // The next Ready shows whether the snapshot's data is needed.
             self.drain(to);
         }
         self.checks.commits(&mut self.nodes);
@@ -438,8 +438,8 @@ impl World {
         self.checks.commits(&mut self.nodes);
     }
 
-    /// C2: a lease never outlives the vote holds it rests on. Who is down keeps its vote hold when it
-    /// comes back.
+    /// C2: a lease never outlives the vote holds it depends on. A crashed peer observes its vote
+    /// hold after restarting.
     fn check_bound(&self, leader: PeerId) {
         let is_bound = |id: PeerId| match &self.nodes[&id].raft {
             Some(raft) if id != leader => raft.status().vote_hold_until > self.now(id),
@@ -452,7 +452,7 @@ impl World {
         );
     }
 
-    /// All faults end; the group must work again soon, and all its peers become equal.
+    /// Ends all faults. The group must recover soon, and all its peers must converge.
     pub fn heal_and_converge(&mut self) {
         self.is_healed = true;
         self.cut.clear();
