@@ -1,4 +1,4 @@
-//! What apply reads and writes: the batch of the run laid over the shell's view.
+//! Reads and writes during apply: the run's batch overlaid on the shell's view of the LSM.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,11 @@ use crate::machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, Staged, Write,
 };
 
-/// Of 50 writes, as a busy run has, this many words let one lookup in twenty pass.
+/// Size of the Bloom filter in words. With the 50 writes of a busy run, about one lookup in twenty
+/// is a false positive.
 const FILTER_WORDS: usize = 16;
 
-/// The places in the run's batch of what one group wrote.
+/// The positions of one group's writes in the run's batch.
 #[derive(Default)]
 pub(crate) struct Overlay {
     /// Puts and deletes, by the hashes of their keys.
@@ -26,7 +27,7 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// The group's last operation on a key.
+    /// Returns the group's last operation on `key`.
     fn get<'a>(&self, key: &[u8], batch: &'a WriteBatch) -> Option<&'a Operation> {
         let (hash, operations) = (xxh3_64(key), batch.operations());
         let concerns = |at: &usize| match &operations[*at] {
@@ -80,14 +81,14 @@ fn place_in_filter(hash: u64) -> (usize, u64) {
 }
 
 impl KeyRange {
-    /// Whether a key lies in the range.
+    /// Returns whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_ref() && key < self.end.as_ref()
     }
 }
 
 impl ApplyContext<'_> {
-    /// The value of an engine key as of this command.
+    /// Returns the value of an engine key as of this command.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, NeedsKeys> {
         if let Some(value) = self.staged.get(key) {
             return Ok(value);
@@ -99,7 +100,7 @@ impl ApplyContext<'_> {
         {
             Some(Operation::Put { value, .. }) => return Ok(Some(value.clone())),
             Some(Operation::Delete { .. } | Operation::DeleteRange { .. }) => return Ok(None),
-            // The shell reads it once it has written the batch.
+            // The shell reads the key after it has written the batch.
             Some(Operation::Ingest(_)) => return Err(NeedsKeys(vec![Bytes::copy_from_slice(key)])),
             None => {}
         }
@@ -113,7 +114,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// [`ApplyContext::get`] of a few keys; faster than one after the other.
+    /// Calls [`ApplyContext::get`] for a few keys, faster than separate calls.
     pub fn get_each<const N: usize>(
         &self,
         keys: [&[u8]; N],
@@ -124,7 +125,7 @@ impl ApplyContext<'_> {
         keys.map(|key| self.get(key))
     }
 
-    /// The values of several engine keys; what is missing is asked for in one go.
+    /// Returns the values of several engine keys. All uncached keys are requested together.
     pub fn multi_get(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, NeedsKeys> {
         let mut values = Vec::with_capacity(keys.len());
         let mut needed = Vec::new();
@@ -151,7 +152,7 @@ impl ApplyContext<'_> {
         self.staged.writes.push(Write::Delete(key));
     }
 
-    /// Removes all engine keys of a range; an empty or inverted range is nothing.
+    /// Removes all engine keys in a range. An empty or inverted range has no effect.
     pub fn delete_range(&mut self, range: KeyRange) {
         if range.start < range.end {
             self.staged.writes.push(Write::DeleteRange(range));
@@ -163,17 +164,18 @@ impl ApplyContext<'_> {
         self.staged.writes.push(Write::Ingest(table));
     }
 
-    /// What the machine keeps in the region's state.
+    /// Returns the state machine's data in the region's state.
     pub fn machine(&self) -> &Bytes {
         self.staged.machine.as_ref().unwrap_or(&self.state.machine)
     }
 
-    /// Replaces what the machine keeps in the region's state; written with the data.
+    /// Replaces the state machine's data in the region's state. It is written in the same batch as
+    /// the command's writes.
     pub fn set_machine(&mut self, machine: Bytes) {
         self.staged.machine = Some(machine);
     }
 
-    /// Tells the observer what happened to a key.
+    /// Reports a change of `key` to observers.
     pub fn observe(&mut self, key: Bytes, kind: ObservationKind) {
         self.staged.observed.push(Observation { key, kind });
     }

@@ -1,82 +1,82 @@
-//! The bytes of formats: one format byte, then fixed-width little-endian numbers; byte strings and
-//! lists carry their length in four bytes.
+//! The binary encoding shared by this crate's formats: one format byte, then fixed-width
+//! little-endian numbers. Byte strings and lists have a four-byte length prefix.
 //!
-//! A decoder believes nothing: lengths are checked against what is left before anything is allocated.
-//! What it returns owns its bytes, so that no value pins the buffer that it was read from.
+//! A decoder does not trust its input: it checks each length against the remaining bytes before
+//! allocating. Decoded values own their bytes, so that they do not pin the input buffer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, Term};
 
 use crate::region::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 
-/// Bytes that are not what they should be. Whoever reads a file adds its name and offset.
+/// An error for malformed bytes. A caller that reads a file adds the file's name and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what} at byte {at}: {problem}")]
 pub struct FormatError {
-    /// Which format was expected.
+    /// The name of the expected format.
     pub what: &'static str,
-    /// Where reading stopped.
+    /// The byte offset at which decoding stopped.
     pub at: usize,
-    /// What is wrong there.
+    /// A description of the problem.
     pub problem: &'static str,
 }
 
-/// Values being written.
+/// Writes values to a buffer.
 pub struct Encoder {
     out: BytesMut,
 }
 
 impl Encoder {
-    /// For a value of this format.
+    /// Creates an encoder that starts with the `format` byte.
     pub fn new(format: u8) -> Encoder {
         Encoder::with_capacity(format, 64)
     }
 
-    /// For a value of this format, and so many bytes.
+    /// Creates an encoder that starts with the `format` byte and has room for `capacity` bytes.
     pub fn with_capacity(format: u8, capacity: usize) -> Encoder {
         let mut out = BytesMut::with_capacity(capacity);
         out.put_u8(format);
         Encoder { out }
     }
 
-    /// One byte.
+    /// Writes one byte.
     #[inline]
     pub fn u8(&mut self, value: u8) {
         self.out.put_u8(value);
     }
 
-    /// One byte that is 0 or 1.
+    /// Writes a boolean as one byte, 0 or 1.
     #[inline]
     pub fn flag(&mut self, value: bool) {
         self.u8(u8::from(value));
     }
 
-    /// Four bytes.
+    /// Writes a four-byte number.
     #[inline]
     pub fn u32(&mut self, value: u32) {
         self.out.put_u32_le(value);
     }
 
-    /// Eight bytes.
+    /// Writes an eight-byte number.
     #[inline]
     pub fn u64(&mut self, value: u64) {
         self.out.put_u64_le(value);
     }
 
-    /// The length of what follows.
+    /// Writes a four-byte length prefix.
     #[inline]
     pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).expect("lists and values are far below 4 Gi"));
     }
 
-    /// A byte string.
+    /// Writes a length-prefixed byte string.
     #[inline]
     pub fn bytes(&mut self, value: impl AsRef<[u8]>) {
         self.count(value.as_ref().len());
         self.out.put_slice(value.as_ref());
     }
 
-    /// A list.
+    /// Writes a length-prefixed list.
     #[inline]
     pub fn list<T>(
         &mut self,
@@ -88,7 +88,7 @@ impl Encoder {
         items.for_each(|it| item(self, it));
     }
 
-    /// Something that may be missing.
+    /// Writes a presence flag, followed by the value if there is one.
     #[inline]
     pub fn option<T>(&mut self, value: Option<T>, some: impl FnOnce(&mut Encoder, T)) {
         self.flag(value.is_some());
@@ -97,21 +97,21 @@ impl Encoder {
         }
     }
 
-    /// A place in a log.
+    /// Writes an entry's term and index.
     #[inline]
     pub fn entry_id(&mut self, id: EntryId) {
         self.u64(id.term.0);
         self.u64(id.index.0);
     }
 
-    /// An epoch.
+    /// Writes a region epoch.
     #[inline]
     pub fn epoch(&mut self, epoch: RegionEpoch) {
         self.u64(epoch.conf_ver);
         self.u64(epoch.version);
     }
 
-    /// A peer.
+    /// Writes a peer.
     #[inline]
     pub fn peer(&mut self, peer: Peer) {
         self.u64(peer.id.0);
@@ -125,7 +125,7 @@ impl Encoder {
         });
     }
 
-    /// A region.
+    /// Writes a region.
     pub fn region(&mut self, region: &Region) {
         self.u64(region.id.0);
         self.bytes(&region.start);
@@ -134,14 +134,14 @@ impl Encoder {
         self.list(&region.peers, |out, peer| out.peer(*peer));
     }
 
-    /// All that was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Bytes {
         self.out.freeze()
     }
 }
 
-/// Values being read, in the order in which they were written. Each method fails where the bytes end
-/// too early or are no such value.
+/// Reads values in the order in which they were written. Each method fails if the input ends early
+/// or does not hold a valid value.
 pub struct Decoder<'a> {
     what: &'static str,
     input: &'a [u8],
@@ -149,7 +149,8 @@ pub struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Of bytes that should be `what`, in this format.
+    /// Creates a decoder and checks that `input` starts with the `format` byte. `what` names the
+    /// format in errors.
     pub fn new(
         input: &'a [u8],
         format: u8,
@@ -162,7 +163,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// An error at the place where reading stands.
+    /// Returns an error at the current offset.
     #[cold]
     pub fn error(&self, problem: &'static str) -> FormatError {
         FormatError {
@@ -172,13 +173,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// One byte.
+    /// Reads one byte.
     #[inline]
     pub fn u8(&mut self) -> Result<u8, FormatError> {
         Ok(self.take(1)?[0])
     }
 
-    /// One byte that is 0 or 1.
+    /// Reads a boolean from one byte, which must be 0 or 1.
     #[inline]
     pub fn flag(&mut self) -> Result<bool, FormatError> {
         match self.u8()? {
@@ -188,41 +189,41 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Four bytes.
+    /// Reads a four-byte number.
     #[inline]
     pub fn u32(&mut self) -> Result<u32, FormatError> {
         let bytes = self.take(4)?.first_chunk().copied();
         Ok(u32::from_le_bytes(bytes.expect("four bytes were taken")))
     }
 
-    /// Eight bytes.
+    /// Reads an eight-byte number.
     #[inline]
     pub fn u64(&mut self) -> Result<u64, FormatError> {
         let bytes = self.take(8)?.first_chunk().copied();
         Ok(u64::from_le_bytes(bytes.expect("eight bytes were taken")))
     }
 
-    /// A byte string.
+    /// Reads a length-prefixed byte string.
     #[inline]
     pub fn bytes(&mut self) -> Result<Bytes, FormatError> {
         let len = self.u32()?;
         Ok(Bytes::copy_from_slice(self.take(len as usize)?))
     }
 
-    /// Text.
+    /// Reads a length-prefixed UTF-8 string.
     pub fn text(&mut self) -> Result<String, FormatError> {
         let bytes = self.bytes()?.into();
-        String::from_utf8(bytes).map_err(|_| self.error("no UTF-8 text"))
+        String::from_utf8(bytes).map_err(|_| self.error("invalid UTF-8"))
     }
 
-    /// A list.
+    /// Reads a length-prefixed list.
     #[inline]
     pub fn list<T, C: FromIterator<T>>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T, FormatError>,
     ) -> Result<C, FormatError> {
         let count = self.u32()?;
-        // Nothing is allocated ahead: a wrong count ends with the input.
+        // Do not preallocate, so that a corrupt count only fails at the end of the input.
         let mut items = Vec::new();
         for _ in 0..count {
             items.push(item(self)?);
@@ -230,7 +231,7 @@ impl<'a> Decoder<'a> {
         Ok(items.into_iter().collect())
     }
 
-    /// Something that may be missing.
+    /// Reads a presence flag, followed by the value if there is one.
     #[inline]
     pub fn option<T>(
         &mut self,
@@ -242,7 +243,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// A place in a log.
+    /// Reads an entry's term and index.
     #[inline]
     pub fn entry_id(&mut self) -> Result<EntryId, FormatError> {
         Ok(EntryId {
@@ -251,7 +252,7 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// An epoch.
+    /// Reads a region epoch.
     #[inline]
     pub fn epoch(&mut self) -> Result<RegionEpoch, FormatError> {
         Ok(RegionEpoch {
@@ -260,7 +261,7 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// A peer.
+    /// Reads a peer.
     #[inline]
     pub fn peer(&mut self) -> Result<Peer, FormatError> {
         let id = PeerId(self.u64()?);
@@ -276,7 +277,7 @@ impl<'a> Decoder<'a> {
         Ok(Peer { id, store, role })
     }
 
-    /// A region.
+    /// Reads a region.
     pub fn region(&mut self) -> Result<Region, FormatError> {
         Ok(Region {
             id: GroupId(self.u64()?),
@@ -287,17 +288,17 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// Whether all was read: a later release may have written more.
+    /// Returns whether all input was read. A later release may have appended fields.
     pub fn is_at_end(&self) -> bool {
         self.at == self.input.len()
     }
 
-    /// All that is left.
+    /// Returns the unread bytes.
     pub fn rest(self) -> &'a [u8] {
         &self.input[self.at..]
     }
 
-    /// Fails if anything is left.
+    /// Fails if any input is unread.
     pub fn end(&self) -> Result<(), FormatError> {
         match self.is_at_end() {
             true => Ok(()),

@@ -1,9 +1,8 @@
-//! What entries say: the header every command carries, and the commands of the driver itself.
+//! The content of log entries: the header of every command, and the driver's own commands.
 //!
-//! Byte 0 is the format, byte 1 the kind, then the epoch the proposer believed in (`conf_ver`,
-//! `version`, 8 bytes each, little endian), then the body. The header stands in front of the body
-//! in one allocation: the edge encodes a command once, and the same bytes travel through log,
-//! network and apply.
+//! Byte 0 is the format and byte 1 the kind. The proposer's epoch follows (`conf_ver`, `version`, 8
+//! bytes each, little endian), then the body. Header and body share one allocation, so a command is
+//! encoded once and the same bytes pass through log, network and apply.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_raft::{Entry, EntryId, GroupId, MembershipChange, MembershipStep, Payload, PeerId};
@@ -34,7 +33,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A command of the state machine; `write` appends the body (about `body_len` bytes) behind
+    /// Builds a state machine command. `write` appends the body, of about `body_len` bytes, after
     /// the header.
     pub fn build(
         epoch: RegionEpoch,
@@ -49,7 +48,7 @@ impl Command {
         }
     }
 
-    /// A command of the state machine from a body that exists already (it is copied).
+    /// Builds a state machine command by copying an existing body.
     pub fn new(epoch: RegionEpoch, body: &[u8]) -> Command {
         Command::build(epoch, body.len(), |out| out.put_slice(body))
     }
@@ -81,17 +80,17 @@ impl Command {
         }
     }
 
-    /// The epoch the proposer believed in.
+    /// Returns the epoch that the proposer expects the region to have.
     pub fn epoch(&self) -> RegionEpoch {
         self.epoch
     }
 
-    /// Bytes the command occupies in the log.
+    /// Returns the command's size in the log, in bytes.
     pub fn len(&self) -> usize {
         self.encoded.len()
     }
 
-    /// Whether there is no body.
+    /// Returns whether the body is empty.
     pub fn is_empty(&self) -> bool {
         self.encoded.len() <= HEADER_LEN
     }
@@ -105,54 +104,53 @@ impl Command {
     }
 }
 
-/// Commands of the driver itself, applied by every replica alike.
+/// The driver's own commands, which every replica applies identically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
-    /// The region has reached its replica count: commands are accepted from now on (F4).
+    /// Opens the region for commands, once it has reached its replica count (F4).
     Open,
-    /// The region is cut into parts. It keeps its id and the left part `[start, keys[0])`; child
-    /// `i` gets `[keys[i], keys[i + 1])` or up to the end. Both halves of every replica apply it in
-    /// one step, or refuse it, if the region's epoch (as a whole) is another by then.
+    /// Splits the region. The region keeps its id and the left part `[start, keys[0])`. Child `i`
+    /// gets `[keys[i], keys[i + 1])`, and the last child extends to the region's end. Every replica
+    /// applies the split to all parts atomically, or rejects it if either component of the region's
+    /// epoch has changed.
     Split {
-        /// Where to cut: ascending routing keys strictly inside the region.
+        /// The split points: ascending routing keys strictly inside the region.
         keys: Vec<Bytes>,
-        /// Who the children are, parallel to `keys`.
+        /// The children's ids, one set per key.
         ids: Vec<SplitIds>,
     },
-    /// Said to the source of a merge: from here on it is frozen, if its epoch (as a whole) is still
-    /// the proposer's. Raises both parts of its epoch.
+    /// Freezes the source of a merge, if its whole epoch still matches the proposer's. Increments
+    /// both components of the epoch.
     PrepareMerge {
         /// The target, at the one epoch at which it can commit the merge.
         target: Region,
     },
-    /// Said to the target of a merge: the source is part of it from here on, if its epoch (as a whole)
-    /// is still the one that the source's freeze names. The version becomes the larger of both, plus
-    /// one.
+    /// Merges the source into the target, if the target's whole epoch is still the one named in the
+    /// source's freeze. The new version is the larger of both versions, plus one.
     CommitMerge {
-        /// The source, frozen; all its peers have all of its log.
+        /// The frozen source. All its peers have its whole log.
         source: Box<RegionState>,
     },
-    /// Said to the target of a merge: this merge is not to be. Raises the version, so that it cannot
-    /// be committed any more; refused if the epoch is not the one that the freeze names.
+    /// Declines a merge in the target's log. Increments the version, so that the merge can never be
+    /// committed. Rejected if the epoch is not the one named in the freeze.
     DeclineMerge {
         /// The source.
         source: GroupId,
     },
-    /// Said to the source of a merge: the target can never commit it; the freeze ends. Raises the
-    /// version.
+    /// Unfreezes the source of a merge that the target can never commit. Increments the version.
     RollbackMerge {
-        /// Which freeze.
+        /// The entry that froze the source.
         prepared: EntryId,
     },
-    /// Changes nothing: every replica sums up its state and data as of this entry
-    /// ([`crate::Effects::checks`]), so that the sums can be compared (F3).
+    /// Makes every replica checksum its state and data as of this entry
+    /// ([`crate::Effects::checks`]), so that the replicas can be compared (F3). Changes no state.
     Check {
-        /// Names the check; a random number.
+        /// A random number that identifies the check.
         id: u64,
     },
 }
 
-/// What an entry turned out to say.
+/// A decoded log entry.
 pub(crate) enum Decoded {
     Machine {
         epoch: RegionEpoch,
@@ -214,8 +212,8 @@ fn decode_merge(kind: u8, body: &[u8]) -> Result<AdminCommand, FormatError> {
     Ok(command)
 }
 
-/// Whether [`decode_entry`] and [`MembershipContext::decode`] will know what an entry says. The body of
-/// a state machine's command is its own affair.
+/// Returns whether [`decode_entry`] and [`MembershipContext::decode`] can decode `entry`. The body
+/// of a state machine command is not checked.
 pub(crate) fn is_readable(entry: &Entry) -> bool {
     match &entry.payload {
         Payload::Empty => true,
@@ -262,21 +260,21 @@ fn header(epoch: RegionEpoch, kind: u8, body_len: usize) -> BytesMut {
     out
 }
 
-/// One step of a change of membership, as asked for by placement.
+/// One step of a membership change, as requested by placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerChange {
-    /// A new peer that receives the log without a vote. Its role is set to learner.
+    /// Adds a peer that receives the log but does not vote. Its role is set to learner.
     AddLearner(Peer),
     /// The learner becomes a voter.
     Promote(PeerId),
     /// The voter becomes a learner.
     Demote(PeerId),
-    /// The peer leaves, and destroys itself once it knows.
+    /// Removes the peer, which destroys itself once it is notified.
     Remove(PeerId),
 }
 
 impl PeerChange {
-    /// The peer it is about.
+    /// Returns the peer that this step affects.
     pub fn peer(&self) -> PeerId {
         match *self {
             PeerChange::AddLearner(peer) => peer.id,
@@ -284,7 +282,7 @@ impl PeerChange {
         }
     }
 
-    /// What it is to Raft.
+    /// Returns the corresponding Raft membership step.
     pub(crate) fn step(&self) -> MembershipStep {
         match *self {
             PeerChange::AddLearner(peer) => MembershipStep::AddLearner(peer.id),
@@ -295,15 +293,15 @@ impl PeerChange {
     }
 }
 
-/// The context of a membership entry: what Raft does not know about the change.
+/// The context of a membership entry: the details of the change that are opaque to Raft.
 pub(crate) struct MembershipContext {
-    /// The epoch the proposer believed in; compared in whole at apply.
+    /// The epoch that the proposer expects the region to have. Its `conf_ver` is checked at apply.
     pub(crate) epoch: RegionEpoch,
     pub(crate) changes: Vec<PeerChange>,
 }
 
 impl MembershipContext {
-    /// Whether Raft and the region would be told the same.
+    /// Returns whether the context describes the same steps as the Raft `change`.
     pub(crate) fn says(&self, change: &MembershipChange) -> bool {
         let steps = self.changes.iter().map(PeerChange::step);
         steps.eq(change.steps.iter().copied())

@@ -9,77 +9,80 @@ use crate::region::StoreId;
 /// Settings of a [`crate::Shard`] and of every group in it.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// The store whose peers live here.
+    /// The store that hosts this shard.
     pub store: StoreId,
-    /// Drawn by the shell; election timeouts are drawn from it. Different per process start.
+    /// The seed for election timeouts. The shell picks a different one at each process start.
     pub seed: u64,
     /// Time between two [`crate::Event::Tick`]s. Default 50 ms.
     pub tick: Duration,
     /// Ticks between heartbeats. Default 2.
     pub heartbeat_ticks: u32,
-    /// Ticks without a leader before an election, at least. Default 10.
+    /// Minimum ticks without a leader before an election. Default 10.
     pub election_ticks_min: u32,
-    /// Ticks without a leader before an election, at most. Default 20.
+    /// Maximum ticks without a leader before an election. Default 20.
     pub election_ticks_max: u32,
-    /// How long a voter that answered its leader helps no other. Default 500 ms.
-    pub vote_hold: Duration,
-    /// Bytes of entries in one append. Default 256 KiB.
-    pub append_bytes_max: usize,
-    /// Bytes of appends under way to one follower. Default 4 MiB.
-    pub in_flight_bytes_max: usize,
-    /// Appends under way to one follower. Default 128.
-    pub in_flight_messages_max: usize,
-    /// Whether followers hear of the commit of a command only with the next append or heartbeat. For machines
-    /// that are read on their leader alone. Default false.
-    pub defers_commit_notices: bool,
-    /// Bytes proposed and not yet committed in one group; above, [`crate::BusyReason::Uncommitted`].
-    /// Default 16 MiB.
-    pub uncommitted_bytes_max: usize,
-    /// Bytes of recent entries a group keeps in memory. Default 1 MiB.
-    pub memory_bytes_max: usize,
-    /// Open requests in one group; above, [`crate::BusyReason::Waiters`]. Default 16,384.
-    pub waiters_max: usize,
-    /// Bytes of committed entries that wait for apply in one (parked) group; above, appends from
-    /// its leader are dropped until it has caught up. Default 32 MiB.
-    pub apply_backlog_bytes_max: usize,
-    /// Bytes of log a leader keeps for slow followers; above, it cuts and they get a snapshot.
-    /// Default 64 MiB.
-    pub log_bytes_max: u64,
-    /// The same for followers that are silent. Default 16 MiB.
-    pub log_bytes_silent_max: u64,
-    /// Entries a learner may lack to be promoted. Default 1,024.
-    pub promote_lag_max: u64,
-    /// The hint that goes with [`crate::Refusal::Busy`]. Default 20 ms.
-    pub busy_wait: Duration,
-    /// Time between the campaigns of two groups whose leaders died together. Default 1 ms.
-    pub campaign_stagger: Duration,
-    /// How long the campaigns of all groups whose leaders died together may take to begin. Default
+    /// The time for which a voter supports no other candidate after replying to its leader. Default
     /// 500 ms.
+    pub vote_hold: Duration,
+    /// Maximum bytes of entries in one append. Default 256 KiB.
+    pub append_bytes_max: usize,
+    /// Maximum bytes of appends in flight to one follower. Default 4 MiB.
+    pub in_flight_bytes_max: usize,
+    /// Maximum number of appends in flight to one follower. Default 128.
+    pub in_flight_messages_max: usize,
+    /// Whether followers learn of a command's commit only with the next append or heartbeat.
+    /// Suitable for state machines that are read only on the leader. Default false.
+    pub defers_commit_notices: bool,
+    /// Maximum bytes proposed but not committed in one group. Further proposals fail with
+    /// [`crate::BusyReason::Uncommitted`]. Default 16 MiB.
+    pub uncommitted_bytes_max: usize,
+    /// Maximum bytes of recent entries that a group keeps in memory. Default 1 MiB.
+    pub memory_bytes_max: usize,
+    /// Maximum number of pending requests in one group. Further requests fail with
+    /// [`crate::BusyReason::Waiters`]. Default 16,384.
+    pub waiters_max: usize,
+    /// Maximum bytes of committed entries waiting for apply in one (parked) group. Above it,
+    /// appends from the leader are dropped until the group has caught up. Default 32 MiB.
+    pub apply_backlog_bytes_max: usize,
+    /// Maximum bytes of log that a leader keeps for slow followers. Above it, the leader compacts
+    /// its log and they get a snapshot. Default 64 MiB.
+    pub log_bytes_max: u64,
+    /// Maximum bytes of log that a leader keeps for unresponsive followers. Default 16 MiB.
+    pub log_bytes_silent_max: u64,
+    /// Maximum number of entries by which a learner may lag and still be promoted. Default 1,024.
+    pub promote_lag_max: u64,
+    /// The retry delay suggested in [`crate::Refusal::Busy`]. Default 20 ms.
+    pub busy_wait: Duration,
+    /// Time between the campaigns of two groups whose leaders failed together. Default 1 ms.
+    pub campaign_stagger: Duration,
+    /// Maximum time over which the campaigns of all groups whose leaders failed together are
+    /// spread. Default 500 ms.
     pub campaign_spread_max: Duration,
-    /// Ticks without any request after which a group that is at rest sleeps ([`crate::HibernationMessage`]), if its
-    /// stores are [fresh](crate::Event::StoreFresh). `None`, the default, is never;
-    /// [`ShardConfig::HIBERNATE_AFTER_TICKS`] is what stores should have.
+    /// Ticks without a request after which an idle group hibernates
+    /// ([`crate::HibernationMessage`]), if its stores are [fresh](crate::Event::StoreFresh).
+    /// `None`, the default, disables hibernation. Stores should use
+    /// [`ShardConfig::HIBERNATE_AFTER_TICKS`].
     pub hibernate_after_ticks: Option<u32>,
-    /// Ticks after which a frozen region whose peers do not all get the rest of its log asks its target
-    /// to decline the merge. Default 100.
+    /// Ticks that a frozen region waits for all its peers to receive its whole log, before it asks
+    /// its target to decline the merge. Default 100.
     pub merge_patience_ticks: u32,
-    /// Whether this store wants to lead. Default willing. [`crate::Event::SetLeaderPriority`] changes
-    /// it.
+    /// This store's priority for leadership, which [`crate::Event::SetLeaderPriority`] changes.
+    /// Default `Normal`.
     pub leader_priority: LeaderPriority,
     /// Whether [`crate::Effects::observed`] is filled. Default false.
     pub observe: bool,
-    /// Whether it is filled with all writes. Default false.
+    /// Whether each observed entry includes all its writes. Default false.
     pub observe_writes: bool,
-    /// Whether the log was ever found damaged below what was acknowledged: peers may have lived
-    /// here of which nothing is left (`shard/creation.rs`). Default false.
+    /// Whether acknowledged log records were ever found damaged. If so, this store may have lost
+    /// all records of some peers (`shard/creation.rs`). Default false.
     pub log_was_damaged: bool,
 }
 
 impl ShardConfig {
-    /// Three seconds.
+    /// The recommended idle time before hibernation: three seconds at the default tick.
     pub const HIBERNATE_AFTER_TICKS: u32 = 60;
 
-    /// The defaults.
+    /// Returns the default settings.
     pub fn new(store: StoreId, seed: u64) -> ShardConfig {
         ShardConfig {
             store,

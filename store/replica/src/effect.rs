@@ -1,5 +1,5 @@
-//! The order in which the effects of a run are carried out. It is the same for the threads of a
-//! process, the simulator and tests, because all of them go through [`Effects::carry_out`].
+//! The order in which a run's effects are executed. Production threads, the simulator and tests all
+//! use the same order, because they all call [`Effects::carry_out`].
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
@@ -14,40 +14,40 @@ use crate::machine::ReadError;
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::StoreId;
 
-/// One thing to do. The fields of [`Effects`] say more of each.
+/// One action for the shell to execute. The fields of [`Effects`] describe each kind in detail.
 #[derive(Debug)]
 pub enum Effect<R> {
-    /// Empty the group's lease cell.
+    /// Clear the group's lease cell.
     VoidLease(GroupId),
-    /// From now on events of this group are for this shard.
+    /// Route this group's events to this shard.
     Route(GroupId),
     /// Count a message that was not processed.
     CountDropped(Dropped),
-    /// Send now.
+    /// Send these messages immediately.
     Send(Vec<PeerMessage>),
-    /// Write to the LSM, visible when this returns.
+    /// Write the batch to the LSM. It must be visible when the shell returns.
     Write(WriteBatch),
     /// Report a damaged replica.
     ReportDamage(GroupId, PeerId, ReadError),
-    /// Publish a region, its leader or its end.
+    /// Publish a change of a region, a change of its leader, or its removal.
     Publish(RegionChange),
     /// Answer a waiter.
     Reply(WaiterId, Outcome<R>),
     /// Fill or extend the group's lease cell.
     GrantLease(LeaseCell),
-    /// Tell observers what a command did.
+    /// Report a command's changes to observers.
     Observe(Observed),
-    /// Give records and promises to the log, behind those of earlier runs.
+    /// Pass records, and the messages that depend on them, to the log after those of earlier runs.
     Persist(LogWrite),
     /// Read entries from the log.
     FetchEntries(EntryFetch),
-    /// Read values from the LSM as it is now.
+    /// Read values from the current state of the LSM.
     FetchValues(ValueFetch),
     /// Read engine keys into the cache.
     Prefetch(Vec<Bytes>),
-    /// Compute a checksum over the LSM as it is now.
+    /// Compute a checksum over the current state of the LSM.
     Check(Check),
-    /// Stream the LSM as it is now to another store.
+    /// Stream a snapshot of the current state of the LSM to another store.
     SendSnapshot(Box<SnapshotSend>),
     /// Ingest a received snapshot.
     Install(SnapshotInstall),
@@ -57,16 +57,15 @@ pub enum Effect<R> {
     Destroy(Destroy),
     /// Begin a flush.
     Flush,
-    /// Post to the shard of the group it is for.
+    /// Post the message to the shard of its destination group.
     Post(LocalMessage),
-    /// Watch these stores, and no others.
+    /// Replace the set of watched stores.
     Watch(Vec<StoreId>),
 }
 
 impl<R> Effects<R> {
-    /// Hands over everything that is to be done, in the order that safety demands. The next run begins
-    /// when all is done. An error means that the process must not go on: nothing that comes later may
-    /// happen.
+    /// Passes every effect to `shell`, in the order required for safety. The next run may begin
+    /// once all are done. An error is fatal for the process, and no later effect may be executed.
     pub fn carry_out<E>(
         mut self,
         mut shell: impl FnMut(Effect<R>) -> Result<(), E>,
@@ -78,21 +77,21 @@ impl<R> Effects<R> {
         let appends = persist.take_if(|write| is_ordinary && only_appends(write));
         let regions = self.region_changes.iter().filter_map(RegionChange::region);
 
-        // No read is served in a lease once anything leaves that may end it (C2).
+        // Revoke leases before sending any message that may end them (C2).
         each(self.lease_voids, Effect::VoidLease, shell)?;
-        // A store that hears of a child may write to it at once.
+        // A store that learns of a child may write to it immediately.
         each(regions, |region| Effect::Route(region.id), shell)?;
         each(self.dropped, Effect::CountDropped, shell)?;
         if !self.messages.is_empty() {
             shell(Effect::Send(self.messages))?;
         }
-        // New entries say nothing about what is applied, so they are synced while earlier ones are.
+        // Appends do not depend on applied state, so their sync can overlap with the apply write.
         each(appends, Effect::Persist, shell)?;
         if !self.apply.is_empty() {
             shell(Effect::Write(self.apply))?;
         }
-        // A client that is answered finds its write, and the region as the write left it. A damaged replica
-        // may be destroyed in the same run.
+        // Reply only after the write and the resulting region are visible to the client. Report
+        // damage first, because a damaged replica may be destroyed in the same run.
         for (group, peer, error) in self.damaged {
             shell(Effect::ReportDamage(group, peer, error))?;
         }
@@ -100,11 +99,11 @@ impl<R> Effects<R> {
         for (waiter, outcome) in self.replies {
             shell(Effect::Reply(waiter, outcome))?;
         }
-        // A lease is one of the region as published.
+        // A lease refers to the published region, so grant it after publishing.
         each(self.leases, Effect::GrantLease, shell)?;
         each(self.observed, Effect::Observe, shell)?;
         each(persist, Effect::Persist, shell)?;
-        // Whatever reads the LSM reads it as this run left it.
+        // All LSM reads below see this run's writes.
         each(self.entry_fetches, Effect::FetchEntries, shell)?;
         each(self.value_fetches, Effect::FetchValues, shell)?;
         if !self.prefetches.is_empty() {

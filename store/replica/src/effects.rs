@@ -1,4 +1,4 @@
-//! What a run of a shard wants done.
+//! The output of one run of a shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,182 +13,192 @@ use crate::machine::{KeyRange, Observation, ReadError, Write};
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
-/// What [`crate::Shard::run_once`] wants done, by kind; [`Effects::carry_out`] knows the order.
-/// Nothing in here may be lost but messages.
+/// The work produced by [`crate::Shard::run_once`], grouped by kind. [`Effects::carry_out`] defines
+/// the order of execution. Only peer messages may be lost.
 #[derive(Debug)]
 pub struct Effects<R> {
-    /// Lease cells to empty.
+    /// Lease cells to clear.
     pub lease_voids: Vec<GroupId>,
     /// Messages that were not processed, to be counted by reason.
     pub dropped: Vec<Dropped>,
-    /// To be sent at once. May be lost.
+    /// Messages to send immediately. They may be lost.
     pub messages: Vec<PeerMessage>,
-    /// To be written to the LSM now: data, region states and applied indexes of all groups.
+    /// The batch to write to the LSM immediately: the data, region states and applied indexes of
+    /// all groups.
     pub apply: WriteBatch,
-    /// Replicas found damaged: they take no further part.
+    /// Replicas that were found damaged and have stopped participating.
     pub damaged: Vec<(GroupId, PeerId, ReadError)>,
-    /// Regions that began, changed, moved their leader, or ended here: for routes, heartbeats, logs.
+    /// Local regions that were created, changed or removed, or whose leader changed. Used for
+    /// routing, heartbeats and logging.
     pub region_changes: Vec<RegionChange>,
-    /// Answers: each waiter occurs once in its life.
+    /// Request outcomes. Each waiter receives exactly one.
     pub replies: Vec<(WaiterId, Outcome<R>)>,
     /// Lease cells to fill or extend.
     pub leases: Vec<LeaseCell>,
-    /// What applied commands did, in the order of application per group.
+    /// The changes made by applied commands, in apply order per group.
     pub observed: Vec<Observed>,
-    /// To be made durable by the log.
+    /// Records for the log to persist.
     pub wal: Batch,
-    /// Promises: to be sent once `wal` is durable. May be lost.
+    /// Messages to send once `wal` is durable. They may be lost.
     pub messages_after_persist: Vec<PeerMessage>,
-    /// Set if there are records or promises, or if something here waits for earlier records.
+    /// The token to post back after persisting. Set if there are records or messages that wait for
+    /// them, or if a replica waits for earlier records.
     pub persist: Option<PersistToken>,
     /// Entries to read from the log.
     pub entry_fetches: Vec<EntryFetch>,
-    /// Values to read from the LSM, as of `apply`; each group here is parked until
+    /// Values to read from the LSM, as of `apply`. Each listed group is parked until
     /// [`crate::Event::ValuesFetched`].
     pub value_fetches: Vec<ValueFetch>,
-    /// Engine keys to read into the cache when there is time.
+    /// Engine keys to read into the cache in the background.
     pub prefetches: Vec<Bytes>,
-    /// Sums to be worked out over snapshots to be taken now (as of `apply`). No event answers.
+    /// Checksums to compute, over snapshots taken immediately (as of `apply`). No event reports the
+    /// result.
     pub checks: Vec<Check>,
-    /// Snapshots to take now (as of `apply`) and to stream to other stores.
+    /// Snapshots to take immediately (as of `apply`) and stream to other stores.
     pub snapshot_sends: Vec<SnapshotSend>,
-    /// Snapshots whose `Installing` record is durable: to be ingested, after everything applied so
-    /// far is flushed (for all groups: a parent's split must not be applied again later).
+    /// Snapshots to ingest, whose `Installing` record is durable. The applied state of all groups
+    /// must be flushed first, so that a parent's split is never reapplied afterwards.
     pub snapshot_installs: Vec<SnapshotInstall>,
-    /// Received snapshots nobody needs: their files can go.
+    /// Unneeded received snapshots whose files can be deleted.
     pub snapshot_discards: Vec<SnapshotHandle>,
-    /// Peers whose tombstone is durable: their data is to be dropped, after everything applied so
-    /// far is flushed.
+    /// Peers whose tombstone is durable and whose data must be dropped, after all applied state is
+    /// flushed.
     pub destroys: Vec<Destroy>,
-    /// Whether a flush is to be begun: a destruction or an installation waits until everything
-    /// applied so far is flushed, and hears of it by [`crate::Event::Flushed`].
+    /// Whether to start a flush. A destruction or an installation is waiting for the applied state
+    /// to be flushed, which [`crate::Event::Flushed`] reports.
     pub flush: bool,
-    /// To be posted, as [`crate::Event::Local`], to the shards of the groups they are for: this one, or
-    /// another of the same store. In order, none lost.
+    /// Messages to post as [`crate::Event::Local`] to the shards of their destination groups, which
+    /// may include this shard. They must be delivered in order and without loss.
     pub local: Vec<LocalMessage>,
-    /// If set, the stores that this shard watches from now on ([`crate::StoreLiveness`]): it shares groups
-    /// with them that sleep or would like to.
+    /// The new set of stores that this shard watches ([`crate::StoreLiveness`]), if it changed.
+    /// These stores share hibernating or nearly hibernating groups with the shard.
     pub watched_stores: Option<Vec<StoreId>>,
 }
 
 /// A message that was not processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropped {
-    /// The group it was for.
+    /// The destination group.
     pub group: GroupId,
-    /// Who sent it.
+    /// The sender.
     pub from: PeerId,
-    /// Why it was not processed.
+    /// The reason the message was dropped.
     pub reason: DropReason,
 }
 
-/// Why a message was not processed. Most of these happen in the normal course of things.
+/// The reason a message was not processed. Most of these occur in normal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DropReason {
-    /// It was delivered to the wrong store, or its envelope contradicts its content.
+    /// The message was delivered to the wrong store, or its envelope contradicts its content.
     Misaddressed,
-    /// The group is not here, and the message is none that may create a peer.
+    /// The group has no peer on this store, and the message may not create one.
     UnknownGroup,
-    /// It is for a peer that died here, or for an earlier one than lives here.
+    /// The message is for a destroyed peer, or for an older peer than the local one.
     DeadPeer,
-    /// It is for a younger peer than the one that lives here and has yet to give way.
+    /// The message is for a newer peer than the local one, which has not been destroyed yet.
     YoungerPeer,
-    /// The sender was removed from the group; it was told so.
+    /// The sender was removed from the group, or its dismissal of this peer is stale.
     NotMember,
-    /// It would call a peer into life that may have lived here before: a part of the log was lost,
-    /// and it is not known yet which peers are new.
+    /// The message would create a peer that may have existed on this store before. Part of the log
+    /// was lost, and it is not yet known which peer ids are new.
     NotKnownNew,
-    /// The replica has too much to apply.
+    /// The replica's apply backlog is over its limit.
     Backlog,
-    /// The replica is damaged, or the process goes down.
+    /// The replica is damaged, or the process is shutting down.
     OutOfService,
-    /// Another group of this store holds some of the keys: a region that has yet to be split or
+    /// Another group on this store holds some of the keys: a region that has yet to be split or
     /// moved away, or one whose data is being dropped.
     Overlap(GroupId),
-    /// It carries an entry that says nothing: no command or change of membership that this version
-    /// can read. It must not get into the log, where it would have to be applied.
+    /// The message carries a command or membership change that this version cannot decode. The
+    /// entry must not enter the log, where it would have to be applied.
     BadEntry(EntryId),
-    /// The snapshot is older than what is here, or one is being installed.
+    /// The snapshot is older than the local state, or another one is being installed.
     SnapshotNotWanted,
-    /// The Raft core refused it. `TwoLeaders` and `CommittedConflict` are alarms.
+    /// The Raft core rejected the message. `TwoLeaders` and `CommittedConflict` indicate a safety
+    /// violation.
     Refused(StepError),
 }
 
-/// The records of one run, and what may be told once they are durable. Writes of a shard become
-/// durable in the order of its runs. Then the log sends the messages and posts
-/// [`crate::Event::Persisted`]: a promise never leaves before the record that it rests on (D1).
+/// The records of one run, and the messages to send once they are durable. A shard's writes become
+/// durable in the order of its runs. The log then sends the messages and posts
+/// [`crate::Event::Persisted`], so no message is sent before the record it depends on is durable
+/// (D1).
 #[derive(Debug)]
 pub struct LogWrite {
-    /// Posted back.
+    /// The token to post back once the records are durable.
     pub token: PersistToken,
-    /// Possibly empty: promises may rest on the records of earlier runs.
+    /// The records. May be empty if the messages depend on the records of earlier runs.
     pub batch: Batch,
-    /// Promises. They may be lost.
+    /// The messages to send afterwards. They may be lost.
     pub messages: Vec<PeerMessage>,
 }
 
-/// Names the durability of one run's records. Rises by one from run to run that has any.
+/// Identifies the write of one run's records. It increases by one with each run that has such a
+/// write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PersistToken(pub u64);
 
-/// Names the files of a received snapshot; chosen by the shell, durable as long as the files are.
+/// Identifies the files of a received snapshot. The shell chooses it, and it stays valid across
+/// restarts while the files exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotHandle(pub u64);
 
-/// Leave to serve reads without asking anyone.
+/// Permission to serve reads without contacting other peers.
 ///
 /// The reader loads the cell, takes an LSM snapshot, **then** reads the clock, **then** loads the
-/// cell again: same term and epoch, clock before `valid_until`, key in the region's range.
+/// cell again. The read is valid if term and epoch are unchanged, the clock is before
+/// `valid_until`, and the key is in the region's range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseCell {
     /// The group.
     pub group: GroupId,
-    /// The term of the leadership. Its first entry is applied here.
+    /// The leader's term, whose first entry is applied locally.
     pub term: Term,
     /// The epoch of the region while the lease holds.
     pub epoch: RegionEpoch,
-    /// On this process's monotonic clock; already shortened by the drift of both sides.
+    /// The expiry time on this process's monotonic clock, already shortened by the drift of both
+    /// sides.
     pub valid_until: Duration,
 }
 
-/// News of one region on this shard.
+/// A change to one region on this shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegionChange {
-    /// A peer is in service here with this region: born, recovered, or its state was replaced by
-    /// a snapshot; or the region changed by an applied entry.
+    /// A local peer serves this region. The peer was created or recovered, installed a snapshot, or
+    /// applied an entry that changed the region.
     Region {
-        /// The peer that lives here.
+        /// The local peer.
         peer: PeerId,
-        /// Range, epoch, peers, whether it is open.
+        /// The region's range, epoch, peers and open flag.
         state: Arc<RegionState>,
     },
-    /// A command has changed what the state machine keeps in the region's state, and nothing else of it.
+    /// A command changed only the state machine's data in the region's state.
     Machine(Arc<RegionState>),
-    /// Who leads, as far as this peer knows, has changed.
+    /// The leader known to this peer has changed.
     Leader {
         /// The group.
         group: GroupId,
-        /// The peer that lives here.
+        /// The local peer.
         peer: PeerId,
         /// The leader, if known.
         leader: Option<PeerId>,
-        /// In this term.
+        /// The current term.
         term: Term,
         /// Whether the leader is this peer.
         is_here: bool,
     },
-    /// The peer is out of service: for good, so that its data will be dropped; or until a snapshot
-    /// has replaced its data, when [`RegionChange::Region`] follows.
+    /// The peer is out of service. Either this is permanent and its data will be dropped, or a
+    /// snapshot is replacing its data and [`RegionChange::Region`] follows.
     Gone {
         /// The group.
         group: GroupId,
-        /// The peer that lived here.
+        /// The local peer.
         peer: PeerId,
     },
 }
 
 impl RegionChange {
-    /// The region that is in service here from now on.
+    /// Returns the region that this change puts in service, if any.
     pub fn region(&self) -> Option<&Region> {
         match self {
             RegionChange::Region { state, .. } => Some(&state.region),
@@ -199,16 +209,16 @@ impl RegionChange {
     }
 }
 
-/// What the commands of one entry did to keys.
+/// The key changes made by one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     /// The group.
     pub group: GroupId,
     /// The applied entry.
     pub entry: EntryId,
-    /// In order.
+    /// The changes, in order.
     pub events: Vec<Observation>,
-    /// Its writes, while the shard is told to observe them.
+    /// The entry's writes, if the shard is configured to observe them.
     pub writes: Vec<Write>,
 }
 
@@ -217,9 +227,9 @@ pub struct Observed {
 pub struct EntryFetch {
     /// The group.
     pub group: GroupId,
-    /// The peer that asks.
+    /// The requesting peer.
     pub peer: PeerId,
-    /// What to read.
+    /// The range of entries to read.
     pub fetch: Fetch,
 }
 
@@ -228,22 +238,22 @@ pub struct EntryFetch {
 pub struct ValueFetch {
     /// The group.
     pub group: GroupId,
-    /// The entry that waits.
+    /// The entry that is waiting for the values.
     pub entry: EntryId,
     /// Engine keys.
     pub keys: Vec<Bytes>,
 }
 
-/// A region to be summed up as of an entry, which is the last that was applied to it.
+/// A request to checksum a region as of its last applied entry.
 #[derive(Clone, Debug)]
 pub struct Check {
     /// The group.
     pub group: GroupId,
-    /// The peer that lives here.
+    /// The local peer.
     pub peer: PeerId,
     /// The entry.
     pub entry: EntryId,
-    /// Names the check.
+    /// The check's id.
     pub id: u64,
     /// The region at that entry.
     pub state: Arc<RegionState>,
@@ -254,18 +264,18 @@ pub struct Check {
 /// A snapshot to be streamed.
 #[derive(Clone, Debug)]
 pub struct SnapshotSend {
-    /// The Raft message that goes with the data; its `to.store` is where it goes.
+    /// The Raft message that accompanies the data. Its `to.store` is the destination.
     pub message: PeerMessage,
-    /// Last entry and membership: what the data must be as of.
+    /// The last entry and the membership that the data must reflect.
     pub metadata: SnapshotMetadata,
     /// The region at that entry.
     pub state: Arc<RegionState>,
-    /// Engine ranges to stream (the metadata key is not among them; it is `state`).
+    /// Engine ranges to stream. They exclude the metadata key, whose value is `state`.
     pub ranges: Vec<KeyRange>,
 }
 
-/// A snapshot to be ingested: in one version edit drop `drop`, add the files, write `state` under
-/// the region's metadata key, and set the group's applied index. Then
+/// A snapshot to ingest. In one version edit, the shell drops the ranges in `drop`, adds the files,
+/// writes `state` under the region's metadata key and sets the group's applied index. It then posts
 /// [`crate::Event::SnapshotInstalled`].
 #[derive(Clone, Debug)]
 pub struct SnapshotInstall {
@@ -273,25 +283,25 @@ pub struct SnapshotInstall {
     pub group: GroupId,
     /// The installing peer.
     pub peer: Peer,
-    /// The snapshot's last entry: the applied index afterwards.
+    /// The snapshot's last entry, which becomes the applied index.
     pub snapshot: EntryId,
-    /// The region afterwards.
+    /// The region's state after the installation.
     pub state: Arc<RegionState>,
-    /// Engine ranges to drop first: those of the new region and of what was here before.
+    /// Engine ranges to drop first: those of the new region and of the data it replaces.
     pub drop: Vec<KeyRange>,
-    /// The files.
+    /// The snapshot's files.
     pub handle: SnapshotHandle,
 }
 
-/// Data of a dead peer to be dropped durably (ranges, metadata key, applied index). Then
-/// [`crate::Event::Destroyed`].
+/// A request to durably drop a destroyed peer's data: its ranges, metadata key and applied index.
+/// The shell then posts [`crate::Event::Destroyed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destroy {
     /// The group.
     pub group: GroupId,
-    /// The dead peer.
+    /// The destroyed peer.
     pub peer: PeerId,
-    /// The region it was part of, if it ever knew.
+    /// The peer's region, if it ever had one.
     pub region: Option<Arc<Region>>,
     /// Engine ranges to drop.
     pub drop: Vec<KeyRange>,

@@ -1,4 +1,4 @@
-//! What can happen to a shard.
+//! The input events of a shard.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,34 +18,34 @@ use crate::record::TombstoneRecord;
 use crate::region::{Peer, Region, RegionEpoch, RegionState, RoutingRange, StoreId};
 use crate::split::SplitIds;
 
-/// One thing that happened. The shell collects them and passes them to
-/// [`crate::Shard::run_once`], which takes all there are.
+/// One input to a shard. The shell collects events and passes them to [`crate::Shard::run_once`],
+/// which processes all of them.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// Time passed: one per tick interval (default 50 ms), for all groups.
+    /// A timer tick for all groups, sent once per tick interval (default 50 ms).
     Tick,
-    /// A message from another peer. A Raft snapshot message never comes this way but as
-    /// [`Event::SnapshotReceived`], when its data is here.
+    /// A message from another peer. A Raft snapshot message arrives as [`Event::SnapshotReceived`]
+    /// instead, once its data has been received.
     Message(PeerMessage),
     /// A command to be proposed.
     Propose(Proposal),
     /// A read that the lease does not cover.
     Read(ReadRequest),
-    /// A command of the driver itself, asked for by placement.
+    /// An administrative request from placement.
     Admin(AdminRequest),
-    /// The record batch of an earlier run is durable, and so are those of all runs before it.
+    /// The records of an earlier run, and of all runs before it, are durable.
     Persisted(PersistToken),
-    /// Another group of this store says something ([`crate::Effects::local`]).
+    /// A message from another group on this store ([`crate::Effects::local`]).
     Local(LocalMessage),
-    /// Entries asked for by [`EntryFetch`].
+    /// The entries requested by an [`EntryFetch`].
     EntriesFetched {
-        /// As asked.
+        /// The original request.
         request: EntryFetch,
-        /// Consecutive entries from the first asked for, at least one and as many as the limit
-        /// allows; empty if the log no longer has them.
+        /// Consecutive entries from the first requested index: at least one, and as many as the
+        /// limit allows. Empty if they were compacted.
         entries: Result<Vec<Entry>, ReadError>,
     },
-    /// Values asked for by [`crate::ValueFetch`], in the order of its keys.
+    /// The values requested by a [`crate::ValueFetch`], in the order of its keys.
     ValuesFetched {
         /// The group.
         group: GroupId,
@@ -54,9 +54,9 @@ pub enum Event {
         /// Each key with its value.
         values: Result<Vec<(Bytes, Option<Bytes>)>, ReadError>,
     },
-    /// The data of a snapshot has arrived whole and intact.
+    /// A snapshot's data has arrived complete and intact.
     SnapshotReceived(Box<ReceivedSnapshot>),
-    /// An installation asked for by [`crate::SnapshotInstall`] ended.
+    /// An installation requested by [`crate::SnapshotInstall`] has finished.
     SnapshotInstalled {
         /// The group.
         group: GroupId,
@@ -64,103 +64,110 @@ pub enum Event {
         peer: PeerId,
         /// The last entry of the snapshot.
         snapshot: EntryId,
-        /// Whether the ingest is durable.
+        /// `Ok` if the ingest is durable.
         result: Result<(), InstallError>,
     },
-    /// A snapshot asked for by [`crate::SnapshotSend`] was delivered whole, or was not.
+    /// The transfer requested by [`crate::SnapshotSend`] has succeeded or failed.
     SnapshotSent {
         /// The group.
         group: GroupId,
         /// The receiving peer.
         to: PeerId,
-        /// Whether the other side has it all.
+        /// Whether the receiver has the complete snapshot.
         delivered: bool,
     },
-    /// The data of a destroyed peer is dropped, durably ([`crate::Destroy`]).
+    /// A destroyed peer's data has been durably dropped ([`crate::Destroy`]).
     Destroyed {
         /// The group.
         group: GroupId,
-        /// The peer that is gone.
+        /// The destroyed peer.
         peer: PeerId,
     },
-    /// Applied indexes that the LSM has made durable: the log may be cut up to there.
+    /// Applied indexes that the LSM has made durable. The logs may be compacted up to them.
     Flushed(BTreeMap<GroupId, LogIndex>),
-    /// Reads were served in the group's lease since this was said last: it is in use, though its
-    /// shard saw nothing of it. Said when the lease is renewed; it wakes nobody.
+    /// Reads were served under the group's lease since the last such event, so the group is in use
+    /// although its shard saw no request. Posted when the lease is renewed. It does not wake the
+    /// group.
     ReadInLease(GroupId),
-    /// The engine has cut these logs by itself, because they held back the recycling of the log.
-    /// Never beyond what is flushed.
+    /// The engine compacted these logs on its own, because they blocked log recycling. It never
+    /// compacts beyond the flushed index.
     LogCut(Vec<(GroupId, EntryId)>),
-    /// A peer of a new group is to be born here with its first state (bootstrap).
+    /// Creates a local peer of a new group with its first state (bootstrap).
     Create(Birth),
-    /// Placement says that this peer does not belong to its group any more.
+    /// Placement reports that this peer is no longer a member of its group.
     Destroy {
         /// The group.
         group: GroupId,
-        /// The peer; a younger one of the same group is left alone.
+        /// The peer to destroy. A newer peer of the same group is unaffected.
         peer: PeerId,
     },
-    /// Nobody can ask for this dead peer any more (placement says so): its tombstone may go.
+    /// Placement reports that no message can recreate this destroyed peer, so its tombstone may be
+    /// deleted.
     ForgetTombstone {
         /// The group.
         group: GroupId,
-        /// The dead peer.
+        /// The destroyed peer.
         peer: PeerId,
     },
     /// The transport lost its connection to a store; messages to it may be lost.
     StoreUnreachable(StoreId),
-    /// A store is gone for good or restarted: groups led from there should elect soon.
+    /// A store is permanently down or has restarted. The groups that it led should hold elections
+    /// soon.
     StoreDead(StoreId),
-    /// A store that this shard watches ([`crate::Effects::watched_stores`]) lives, as far as its
-    /// heartbeats tell ([`crate::StoreLiveness`]). Until it is said, no group shared with it sleeps.
+    /// Heartbeats ([`crate::StoreLiveness`]) show that a watched store
+    /// ([`crate::Effects::watched_stores`]) is alive. No group shared with that store hibernates
+    /// before this event.
     StoreFresh(StoreId),
-    /// A store that was fresh is silent, or has started again: groups shared with it wake, and those
-    /// that it led elect, one after the other.
+    /// A previously fresh store is unresponsive or has restarted. Groups shared with it wake, and
+    /// the groups that it led hold staggered elections.
     StoreLost(StoreId),
-    /// Whether this store wants to lead, from now on ([`ShardConfig::leader_priority`](crate::ShardConfig)).
-    /// A reluctant one hands its leaderships to others one by one, declines new ones, and leads only
-    /// what nobody else does.
+    /// Sets this store's priority for leadership
+    /// ([`ShardConfig::leader_priority`](crate::ShardConfig)). A low-priority store transfers its
+    /// leaderships one by one, declines new ones, and leads a group only if no other store does.
     SetLeaderPriority(LeaderPriority),
-    /// The threads that read from the disk have finished no job for long. The shell repeats this at every
-    /// tick, and the shard leads only if it must until that has stopped for a while.
+    /// The disk read threads have not finished a job for a long time. The shell repeats this event
+    /// at every tick. The shard has low leader priority until the events have stopped for a while.
     PoolStuck,
-    /// Ids of peers from this one on were given out only after this process had recovered: who has
-    /// one never lived here before. Needed where [`ShardConfig::log_was_damaged`](crate::ShardConfig);
-    /// only the first one counts.
+    /// Peer ids from this one onwards were allocated after this process recovered, so those peers
+    /// never existed on this store. Required if
+    /// [`ShardConfig::log_was_damaged`](crate::ShardConfig) is set. Only the first such event
+    /// counts.
     NewPeersFrom(PeerId),
-    /// All leaders here are to be handed to others, as far as possible.
+    /// Transfers all local leaderships to other stores, where possible.
     EvictLeaders {
-        /// When to give up, per group.
+        /// The time at which each group abandons its transfer.
         deadline: Duration,
     },
-    /// Every waiter is answered, and from now on everything is refused.
+    /// Answers every waiter and rejects all further requests.
     Shutdown,
 }
 
-/// A message between two peers, with what the receiver needs to find or create its peer.
+/// A message between two peers, with the information that the receiving store needs to find or
+/// create its peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerMessage {
     /// The group.
     pub group: GroupId,
-    /// Who sends.
+    /// The sender.
     pub from: Peer,
-    /// Who is to receive. Its store is where the transport delivers.
+    /// The receiver. The transport delivers the message to its store.
     pub to: Peer,
     /// The sender's epoch of the region; zero if it does not know the region yet.
     pub epoch: RegionEpoch,
-    /// The sender, if it leads, keeps its log from the entry after this one; receivers keep theirs
-    /// as long. 0 from others.
+    /// From a leader, the index after which it keeps its log. Receivers keep the same entries. 0
+    /// from other peers.
     pub keep_after: LogIndex,
-    /// The sender's range of the region, in messages that may call a peer into life or reach one
-    /// that has no region yet. A store has no peer born whose range another one here still holds.
+    /// The region's range as known to the sender. Set in messages that may create a peer or reach
+    /// one that has no region yet. A store creates no peer whose range overlaps that of another
+    /// local peer.
     pub range: Option<RoutingRange>,
-    /// What is said.
+    /// The message's content.
     pub body: PeerBody,
 }
 
 impl PeerMessage {
-    /// Whether it makes the receiver's log longer. Whatever the log does, all other messages are taken
-    /// in, so that a slow disk costs no group its leader.
+    /// Returns whether the message appends to the receiver's log. All other messages are accepted
+    /// regardless of log backpressure, so that a slow disk does not cost a group its leader.
     pub fn carries_entries(&self) -> bool {
         match &self.body {
             PeerBody::Raft(raft) => match &raft.body {
@@ -176,186 +183,187 @@ impl PeerMessage {
     }
 }
 
-/// What a [`PeerMessage`] says.
+/// The content of a [`PeerMessage`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerBody {
     /// A message of the Raft core.
     Raft(Message),
-    /// "You are dismissed": the sender, a leader, has applied a membership, at the epoch of the
-    /// envelope, that does not contain the receiver, and nobody can need its vote any more. The
-    /// receiver destroys itself if that epoch's `conf_ver` is newer than its own, or the same and it
-    /// knows of its removal.
+    /// Dismisses a removed peer. The sender is a leader that has applied a membership without the
+    /// receiver, at the envelope's epoch, and the receiver's vote can no longer be needed. The
+    /// receiver destroys itself if that epoch's `conf_ver` is newer than its own, or is equal and
+    /// it knows of its removal.
     Gone,
-    /// "Am I still a member?", asked by those that hear of no leader and cannot campaign. A leader
-    /// answers [`PeerBody::Gone`], or nothing.
+    /// Asks whether the sender is still a member. Sent by peers that have no leader and cannot
+    /// campaign. A leader replies with [`PeerBody::Gone`] or not at all.
     Probe,
-    /// A follower to its leader: "this peer, which was removed, asks me instead of you". Answered to
-    /// that peer as if it had asked the leader, never passed on again.
+    /// A follower's report to its leader that this removed peer contacted it. The leader answers
+    /// that peer directly, as if it had been contacted itself. The report is never forwarded again.
     AskedBy(Peer),
-    /// About the sleep of the group.
+    /// A message about the group's hibernation.
     Hibernation(HibernationMessage),
-    /// About a merge.
+    /// A message about a merge.
     Merge(MergeWord),
 }
 
-/// What peers tell each other about a merge. May be lost; it is said again.
+/// A message between peers about a merge. It may be lost and is resent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MergeWord {
-    /// To the target's leader: what a source on the follower's store asks for.
+    /// A request from a source on a follower's store, forwarded to the target's leader.
     MergeRequest {
-        /// The epoch of the target that the freeze names.
+        /// The target epoch named in the freeze.
         epoch: RegionEpoch,
         /// The source.
         source: GroupId,
-        /// What is asked for.
+        /// The requested action.
         request: MergeRequest,
     },
-    /// To the source's leader: the target, as applied on the follower's store, can never commit the merge.
+    /// Notifies the source's leader that the target, as applied on a follower's store, can never
+    /// commit the merge.
     Declined {
-        /// Which freeze.
+        /// The entry that froze the source.
         prepared: EntryId,
     },
-    /// The answer to any message for a peer that a merge has destroyed: the region is a part of this
-    /// one.
+    /// The reply to any message for a peer that a merge has destroyed. It names the region that
+    /// absorbed the peer's region.
     Merged {
         /// The target.
         into: MergeTarget,
     },
 }
 
-/// What a frozen source asks of its target.
+/// A frozen source's request to its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MergeRequest {
-    /// To be told what has become of it.
+    /// Report the merge's status.
     Tell,
-    /// To commit the merge: all peers of the source have all of its log.
+    /// Commit the merge. All peers of the source have its whole log.
     Commit(Box<RegionState>),
-    /// To see to it that the merge can never be committed.
+    /// Ensure that the merge can never be committed.
     Decline,
 }
 
-/// What one group of a store says to another, on whichever shards both live. Never lost while the
-/// process lives, and heard in the order in which it was said.
+/// A message between two groups on the same store, which may be on different shards. Such messages
+/// are delivered in order and are never lost while the process runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalMessage {
-    /// Who says it.
+    /// The sending group.
     pub from: GroupId,
-    /// Whom it is for.
+    /// The receiving group.
     pub to: GroupId,
-    /// What is said.
+    /// The message's content.
     pub body: LocalBody,
 }
 
-/// What a [`LocalMessage`] says. All of it is about merges.
+/// The content of a [`LocalMessage`]. All variants concern merges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalBody {
-    /// A frozen source asks its target, or the region that has absorbed the target.
+    /// A frozen source's request to its target, or to the region that has absorbed the target.
     MergeRequest {
-        /// The target that the freeze names.
+        /// The target named in the freeze.
         target: GroupId,
-        /// At this epoch.
+        /// The target epoch named in the freeze.
         epoch: RegionEpoch,
-        /// What is asked for.
+        /// The requested action.
         request: MergeRequest,
     },
-    /// The answer.
+    /// The reply to a merge request.
     MergeStatus {
-        /// The target that was asked about.
+        /// The target named in the request.
         target: GroupId,
-        /// At this epoch.
+        /// The target epoch named in the request.
         epoch: RegionEpoch,
-        /// What is known.
+        /// The merge's status.
         status: MergeStatus,
     },
-    /// The target has committed the merge: the source applies its log up to the freeze and stops.
+    /// The target has committed the merge. The source must apply its log up to the freeze and stop.
     StopSource {
-        /// The source's peer here.
+        /// The source's local peer.
         peer: PeerId,
-        /// The freeze.
+        /// The entry that froze the source.
         prepared: EntryId,
     },
-    /// The merge is committed, and the target, which lags, receives a snapshot of the merged region: the
-    /// source stops where it stands.
+    /// The merge is committed, and the lagging target is receiving a snapshot of the merged region.
+    /// The source must stop at its current position.
     StopForSnapshot,
-    /// The source's answer to either.
+    /// The source's reply to `StopSource` or `StopForSnapshot`.
     SourceStopped(SourceStopped),
-    /// The target did not take the snapshot after all: the source goes on.
+    /// The target did not install the snapshot, so the source resumes.
     Resume,
-    /// The target does not live here any more and has not absorbed the source here, which need not wait
-    /// for it.
+    /// The target's local peer is gone without having absorbed the local source, which need not
+    /// wait for it.
     TargetGone,
-    /// The target has durably taken over the range: the source's peer is destroyed. `recorded` is its
-    /// tombstone if that is in the log already, beside the record of the target's installation.
+    /// The target has durably taken over the range, so the source's peer is destroyed. `recorded`
+    /// is its tombstone if that was already logged together with the target's installation record.
     DestroySource {
-        /// The tombstone, if it is recorded.
+        /// The tombstone, if it is already logged.
         recorded: Option<Box<TombstoneRecord>>,
     },
 }
 
-/// Whether a source has stopped.
+/// A source's reply to a request to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStopped {
-    /// It has applied its log up to the freeze.
+    /// The source has applied its log up to the freeze and stopped.
     Applied,
-    /// It stands where it stood; this is to be recorded of it with the installation.
+    /// The source stopped at its current position. This tombstone must be logged with the
+    /// installation.
     Stopped(Box<TombstoneRecord>),
-    /// Not now.
+    /// The source cannot stop yet.
     Busy,
-    /// It does not live here, is damaged, or is not what it should be.
+    /// The source is absent, damaged or in an unexpected state.
     Never(&'static str),
 }
 
-/// What the peers of a group say to each other about its sleep. A leader asks all others; when all
-/// agree, it tells them and sleeps. Any of these may be lost: who sleeps alone is woken by the others,
-/// and who wakes alone wakes the leader.
+/// A message about a group's hibernation. The leader asks all other peers. Once all agree, it
+/// instructs them to hibernate and does so itself. Any of these messages may be lost: the others
+/// wake a peer that hibernates alone, and a peer that wakes alone wakes the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HibernationMessage {
-    /// The leader: "I lead this term, everything up to this entry, the last, is applied, and I have
-    /// nothing to do. And you?"
+    /// The leader's proposal to hibernate. It is idle and has applied its whole log, up to `last`.
     Ask {
         /// The leader's term.
         term: Term,
-        /// The last entry.
+        /// The index of the leader's last entry.
         last: LogIndex,
     },
-    /// The answer, if it is yes.
+    /// A follower's agreement. A follower that disagrees does not reply.
     Agree {
-        /// As asked.
+        /// The term from `Ask`.
         term: Term,
-        /// As asked.
+        /// The last index from `Ask`.
         last: LogIndex,
     },
-    /// The leader: "All have agreed. Sleep."
+    /// The leader's instruction to hibernate, sent once all peers have agreed.
     Sleep {
-        /// As asked.
+        /// The term from `Ask`.
         term: Term,
-        /// As asked.
+        /// The last index from `Ask`.
         last: LogIndex,
     },
-    /// To the leader: "Somebody wants something of the group. Call us."
+    /// Asks the leader to wake and send heartbeats, because the group received a request.
     Wake,
-    /// The answer to it of those that do not lead, or of a leader that cannot go on: "Do not wait for
-    /// me."
+    /// Notifies a follower that it must not wait for the sender. Sent in reply to `Wake` by a peer
+    /// that is not the leader, and by a leader that cannot continue.
     Disown,
 }
 
-/// A command to be proposed. Its epoch travels in the command.
+/// A command to propose. The command contains its epoch.
 #[derive(Clone, Debug)]
 pub struct Proposal {
     /// The group.
     pub group: GroupId,
-    /// The peer the request was addressed to, if the asker said.
+    /// The peer that the request is addressed to, if the client specified one.
     pub peer: Option<PeerId>,
-    /// The term in which the command is valid, if the asker said.
+    /// The term in which the command is valid, if the client specified one.
     pub term: Option<Term>,
-    /// What to propose.
+    /// The command.
     pub command: Command,
-    /// Not proposed at or after this time (K4).
+    /// The command is not proposed at or after this time (K4).
     pub deadline: Duration,
-    /// Answered at this time at the latest. [`Duration::MAX`]: only when the fate of the command is known,
-    /// or this peer is gone.
+    /// The latest time at which the waiter is answered. With [`Duration::MAX`], it waits until the
+    /// command's outcome is known or this peer is gone.
     pub answer_by: Duration,
-    /// Who gets the outcome.
+    /// The waiter that receives the outcome.
     pub waiter: WaiterId,
 }
 
@@ -364,13 +372,13 @@ pub struct Proposal {
 pub struct ReadRequest {
     /// The group.
     pub group: GroupId,
-    /// The peer the request was addressed to, if the asker said.
+    /// The peer that the request is addressed to, if the client specified one.
     pub peer: Option<PeerId>,
-    /// The epoch the asker believes in; only the version (the range) is compared.
+    /// The epoch that the client expects. Only the version (the range) is compared.
     pub epoch: Option<RegionEpoch>,
-    /// Answered at this time at the latest.
+    /// The latest time at which the waiter is answered.
     pub deadline: Duration,
-    /// Who gets the outcome.
+    /// The waiter that receives the outcome.
     pub waiter: WaiterId,
 }
 
@@ -379,94 +387,100 @@ pub struct ReadRequest {
 pub struct AdminRequest {
     /// The group.
     pub group: GroupId,
-    /// What to do.
+    /// The requested action.
     pub action: AdminAction,
-    /// Given up at this time at the latest.
+    /// The time at which the request times out.
     pub deadline: Duration,
-    /// Who gets the outcome, if anybody wants it.
+    /// The waiter that receives the outcome, if any.
     pub waiter: Option<WaiterId>,
 }
 
-/// What an [`AdminRequest`] asks for.
+/// The action of an [`AdminRequest`].
 #[derive(Clone, Debug)]
 pub enum AdminAction {
-    /// Hand leadership to a voter (`None`: the best one). The leader stops proposing, voids its
-    /// lease, applies and answers what is in flight, and only then lets go.
+    /// Transfers leadership to a voter (`None`: the most up-to-date one). The leader first stops
+    /// proposing, revokes its lease, and applies and answers all requests in flight.
     TransferLeader {
         /// The new leader.
         to: Option<PeerId>,
     },
-    /// Change the membership, by one step or by several at once. Several steps that change who votes
-    /// lead into a joint membership, in which majorities of the voters before *and* after decide;
-    /// the outcome, [`crate::Answer::Changed`], then shows the joint region. The leader leaves it by
-    /// itself as soon as it is in force; each of both raises `conf_ver`. Refused with
-    /// [`crate::Refusal::Membership`], or with [`crate::Refusal::Busy`] while another change is under
-    /// way or a learner to be promoted is behind.
+    /// Changes the membership by one or more steps. Several steps that change the voters enter a
+    /// joint membership, which needs majorities of both the old *and* the new voters. The outcome,
+    /// [`crate::Answer::Changed`], then shows the joint region. The leader leaves the joint
+    /// membership automatically as soon as it takes effect. Entering and leaving each increase
+    /// `conf_ver`.
+    ///
+    /// Rejected with [`crate::Refusal::Membership`], or with [`crate::Refusal::Busy`] while another
+    /// change is in progress or a learner to be promoted lags.
     ChangePeers {
-        /// The epoch the asker believes in, compared in whole.
+        /// The epoch that the caller expects. Both components are compared.
         epoch: RegionEpoch,
-        /// The steps; no peer is named twice.
+        /// The steps, at most one per peer.
         changes: Vec<PeerChange>,
     },
-    /// Cut the region into parts ([`AdminCommand::Split`]). The outcome is
-    /// [`crate::Answer::Split`]; or, before anything was proposed, [`crate::Refusal::Split`] for
-    /// keys or ids that make no sense, [`crate::Refusal::EpochNotMatch`] for an outdated epoch
-    /// (also at apply), [`crate::Refusal::Busy`] while a membership change, a transfer or another
-    /// split is under way.
+    /// Splits the region ([`AdminCommand::Split`]). The outcome is [`crate::Answer::Split`].
+    ///
+    /// Rejected before proposing with [`crate::Refusal::Split`] for invalid keys or ids, with
+    /// [`crate::Refusal::EpochNotMatch`] for a stale epoch (also at apply), or with
+    /// [`crate::Refusal::Busy`] while a membership change, a transfer or another split is in
+    /// progress.
     Split {
-        /// The epoch the asker believes in, compared in whole.
+        /// The epoch that the caller expects. Both components are compared.
         epoch: RegionEpoch,
-        /// Where to cut: ascending routing keys strictly inside the region.
+        /// The split points: ascending routing keys strictly inside the region.
         keys: Vec<Bytes>,
-        /// Who the children are, parallel to `keys`.
+        /// The children's ids, one set per key.
         ids: Vec<SplitIds>,
     },
-    /// Make the region a part of its neighbour: it is frozen ([`AdminCommand::PrepareMerge`]), and
-    /// from then on works on being absorbed by itself, or thaws. The outcome, of the freeze, is
-    /// [`crate::Answer::Changed`]; or [`crate::Refusal::Merge`] if the regions do not fit,
-    /// [`crate::Refusal::EpochNotMatch`] for an outdated epoch (also at apply), [`crate::Refusal::Busy`]
-    /// while something else is under way or a peer is behind.
+    /// Merges the region into its neighbour. The region is frozen ([`AdminCommand::PrepareMerge`])
+    /// and then drives the merge on its own until it is absorbed or unfrozen. The outcome,
+    /// [`crate::Answer::Changed`], reports only the freeze.
+    ///
+    /// Rejected with [`crate::Refusal::Merge`] if the regions are incompatible, with
+    /// [`crate::Refusal::EpochNotMatch`] for a stale epoch (also at apply), or with
+    /// [`crate::Refusal::Busy`] while another operation is in progress or a peer lags.
     Merge {
-        /// The epoch the asker believes in, compared in whole.
+        /// The epoch that the caller expects. Both components are compared.
         epoch: RegionEpoch,
-        /// The neighbour, as it is; of another epoch by the time it is asked, it declines.
+        /// The neighbour at its current epoch. It declines the merge if its epoch changes in the
+        /// meantime.
         target: Region,
     },
-    /// Propose a command of the driver.
+    /// Proposes one of the driver's commands.
     Command {
-        /// The epoch the asker believes in; the version is compared.
+        /// The epoch that the caller expects. The version is compared.
         epoch: RegionEpoch,
         /// The command.
         command: AdminCommand,
     },
 }
 
-/// A snapshot whose data lies on this machine.
+/// A snapshot whose data is stored on this machine.
 #[derive(Clone, Debug)]
 pub struct ReceivedSnapshot {
-    /// The Raft message it came with.
+    /// The accompanying Raft message.
     pub message: PeerMessage,
     /// The region at the snapshot's last entry.
     pub state: RegionState,
-    /// Where the shell keeps the files.
+    /// The shell's handle for the files.
     pub handle: SnapshotHandle,
 }
 
-/// Why an installation did not happen.
+/// The reason an installation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InstallError {
-    /// Part of the range is still owned by another peer of this store: asked for again a tick
-    /// later.
+    /// Another peer on this store still owns part of the range. The installation is retried at the
+    /// next tick.
     Overlap(GroupId),
-    /// The files turned out to be bad. The replica's old state is gone by then: it is damaged.
+    /// The files are corrupt. The replica's old state is already gone, so the replica is damaged.
     Damaged(ReadError),
 }
 
-/// The beginning of a peer's life.
+/// The parameters for creating a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Birth {
     /// The peer.
     pub peer: Peer,
-    /// The region's first state. All founding members must be given the same.
+    /// The region's first state, which must be identical for all founding members.
     pub state: RegionState,
 }

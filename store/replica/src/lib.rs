@@ -1,130 +1,146 @@
-//! The replication driver: what turns Raft's `Ready` into persist, send, apply and reply.
+//! The replication driver: turns Raft's `Ready` into log writes, messages, applied entries and
+//! replies.
 //!
-//! It is written once and used twice: a store runs thousands of groups through it, placement runs
-//! one. It does no I/O, reads no clock and draws no randomness: [`Shard::run_once`] takes what
-//! happened ([`Event`]) and the time, and returns what is to be done ([`Effects`]). The shell does
-//! that, one [`Effect`] after the other as [`Effects::carry_out`] hands them over, and reports back with
-//! further events. What is replicated is a [`StateMachine`].
+//! Both stores and placement use it: a store runs thousands of groups through it, placement runs
+//! one. It does no I/O, reads no clock and generates no randomness. [`Shard::run_once`] takes the
+//! pending events ([`Event`]) and the time, and returns the work to do ([`Effects`]). The shell
+//! executes one [`Effect`] at a time, in the order given by [`Effects::carry_out`], and reports the
+//! results as further events. The replicated application is a [`StateMachine`].
 //!
-//! # The way of a write
+//! # The write path
 //!
-//! [`Event::Propose`] is checked (leader, epoch, range, deadline, limits) and proposed; the entry
-//! leaves in [`Effects::messages`] to the followers and in [`Effects::wal`] to the own log. Whoever
-//! has it durable says so in [`Effects::messages_after_persist`]. Once a majority has it *and* it is
-//! durable here, it is applied: the state machine decides through [`ApplyContext`], its writes, the
-//! region's state and the applied index go into one batch ([`Effects::apply`]), and the waiter gets
-//! its [`Outcome`]. A decision that needs a value from disk parks its group alone
-//! ([`Effects::value_fetches`]), and resumes with exactly what was asked for.
+//! An [`Event::Propose`] is checked (leader, epoch, range, deadline, limits) and proposed. The
+//! entry goes to the followers in [`Effects::messages`] and to the local log in [`Effects::wal`].
+//! Each follower acknowledges it in [`Effects::messages_after_persist`] once it is durable. The
+//! entry is applied once a majority has it *and* it is durable locally. The state machine executes
+//! it through [`ApplyContext`]. Its writes, the region's state and the applied index go into one
+//! batch ([`Effects::apply`]), and the waiter receives its [`Outcome`]. A command that needs a
+//! value from disk parks only its own group ([`Effects::value_fetches`]), which resumes with
+//! exactly the requested values.
 //!
 //! # Invariants
 //!
-//! * A promise (vote, acknowledgement, birth, death) leaves only after its record is durable (D1).
-//! * Only entries durable in the own log are applied; the applied index and the region's state are
-//!   in the batch of the data. A founder's first state is written once its birth is durable.
-//! * Epoch and range are checked at propose and again at apply, by values that are replicated.
-//! * A peer is in one state of its life at a time. The states, and what each event makes of them, stand
-//!   in `replica/life.rs`.
-//! * Every waiter is answered exactly once: applied; refused; superseded by another entry *committed*
-//!   at its place; or undetermined at its deadline, by a snapshot that jumped over it, at the end of
-//!   the replica, at damage or shutdown. Losing office alone settles nothing: the waiter stays until
-//!   its place in the log is decided.
-//! * The lease is published only when an entry of the own term is applied, and is void before
-//!   anything leaves that could end it.
-//! * A tombstone is durable before the data goes, the data is gone durably before a younger peer of
-//!   the group may be born, and the dead peer (or an older one) never comes back (M7).
-//! * A snapshot replaces data only after its `Installing` record is durable; until then and until it
-//!   is installed nothing is applied.
-//! * The log is cut only up to what the engine has flushed, and not before those who live have it,
-//!   unless that costs too much ([`ShardConfig::log_bytes_max`]).
+//! * A message that implies durability (a vote, an acknowledgement, a peer's creation or
+//!   destruction) is sent only after its record is durable (D1).
+//! * Only locally durable entries are applied. The applied index and the region's state are written
+//!   in the same batch as the data. A founding member's first state is written once its birth
+//!   record is durable.
+//! * Epoch and range are checked at propose and again at apply, using only replicated values.
+//! * A peer is in exactly one lifecycle state at a time. `replica/life.rs` lists the states and
+//!   their transitions.
+//! * Every waiter receives exactly one outcome: applied; rejected; superseded by another entry
+//!   *committed* at its index; or undetermined. The outcome is undetermined at the deadline, when a
+//!   snapshot skips the entry, when the replica is destroyed or damaged, and at shutdown. Losing
+//!   leadership alone decides nothing: the waiter stays until its log index is decided.
+//! * The lease is published only after an entry of the current term is applied. It is revoked
+//!   before any message that could end it is sent.
+//! * A tombstone is durable before the data is deleted, and the deletion is durable before a newer
+//!   peer of the group may be created. The destroyed peer, or an older one, is never recreated
+//!   (M7).
+//! * A snapshot replaces data only after its `Installing` record is durable. Nothing is applied
+//!   until the snapshot is installed.
+//! * The log is compacted only up to the engine's flushed index. Entries that live peers still need
+//!   are kept, up to a limit ([`ShardConfig::log_bytes_max`]).
 //!
-//! * No two groups hold the same keys on one store, over all its shards ([`RangeOwners`]): nobody is
-//!   called into life or gets a snapshot for keys that another region here has yet to give up.
-//! * A region is out of the directory from the moment a snapshot is about to replace its data.
+//! * No two groups hold the same keys on one store, across all its shards ([`RangeOwners`]). No
+//!   peer is created, and no snapshot is accepted, for keys that another local region still holds.
+//! * A region is removed from the directory as soon as a snapshot is about to replace its data.
 //!
 //! # Splits
 //!
-//! [`AdminCommand::Split`] is applied by the driver, not by the state machine, because it concerns
-//! births and ranges. What parents and children mean to each other, and what every crash can
-//! leave of a split, stands in `shard/splitting.rs`. In short:
+//! The driver, not the state machine, applies [`AdminCommand::Split`], because a split creates
+//! peers and changes ranges. `shard/splitting.rs` describes how parents and children interact and
+//! how each crash is recovered. In short:
 //!
-//! * The births of the children are durable before the split is applied; one batch then holds the
-//!   parent's new state and the children's first ones.
-//! * A child found by a restart whose parent has lost the split does nothing until the parent here
-//!   has applied it again, by its own log. A parent is not destroyed before its last split is flushed.
-//! * From proposing a split until applying it the lease is not renewed, and a new child neither votes
-//!   nor campaigns for one promise, so that no child has a leader while the parent's leader of old
-//!   may still serve its keys. The child beside a parent's leader that has applied the split need
-//!   not wait: there is no lease on its keys any more.
-//! * A child whose peers elsewhere were never born, because their parents jumped over the split by a
-//!   snapshot, calls them into life when it asks for their votes.
-//! * Whoever asks with an outdated epoch is told the region and those split from it.
+//! * The children's birth records are durable before the split is applied. One batch then holds the
+//!   parent's new state and the children's first states.
+//! * If a restart finds a child whose parent has lost the split, the child stays inactive until the
+//!   local parent has reapplied the split from its own log. A parent is not destroyed until its
+//!   last split is flushed.
+//! * The lease is not renewed between proposing a split and applying it, and a new child neither
+//!   votes nor campaigns for one vote hold. No child therefore has a leader while the parent's old
+//!   leader may still serve its keys. The child on the store of a parent's leader that has applied
+//!   the split need not wait, because no lease covers its keys.
+//! * A child's peers on other stores may never have been created, because their parents skipped the
+//!   split with a snapshot. The child's vote requests create them.
+//! * A request with a stale epoch is answered with the region and the regions split from it.
 //!
-//! # Changes of membership
+//! # Membership changes
 //!
-//! [`AdminAction::ChangePeers`] takes one step or several. Several that change who votes go through a
-//! joint membership, whose roles ([`PeerRole`]) the region shows until the leader, or the next one, has
-//! left it; a leader that is no voter afterwards hands over. A joint region is not split.
+//! [`AdminAction::ChangePeers`] takes one or more steps. Several steps that change the voters go
+//! through a joint membership. The region shows the joint roles ([`PeerRole`]) until the leader or
+//! its successor has left that membership. A leader that is not a voter afterwards transfers
+//! leadership. A joint region cannot be split.
 //!
 //! # Removed peers
 //!
-//! A removed peer goes on voting, without a region of its own to serve, until a leader dismisses it
-//! ([`PeerBody::Gone`]): its vote may be needed by those who do not know yet that the removal is
-//! committed. A damaged peer votes no more, and asks now and then whether it was removed
-//! ([`PeerBody::Probe`]). Who asks a follower, or wants its vote, is made known to the leader
-//! ([`PeerBody::AskedBy`]): the removed need not know who leads.
+//! A removed peer serves no region but continues to vote until a leader dismisses it
+//! ([`PeerBody::Gone`]). Peers that do not yet know that the removal is committed may need its
+//! vote. A damaged peer stops voting and periodically asks whether it was removed
+//! ([`PeerBody::Probe`]). A follower reports a removed peer's probes and vote requests to the
+//! leader ([`PeerBody::AskedBy`]), so the removed peer need not know the leader.
 //!
-//! Its tombstone stays until nothing can ask for it any more ([`Event::ForgetTombstone`]). Placement
-//! says when: once no peer that has it in its membership lives on any store ([`Presence`]).
+//! The peer's tombstone is kept until no message can recreate the peer
+//! ([`Event::ForgetTombstone`]). Placement releases it once no store has a peer whose membership
+//! still includes the removed one ([`Presence`]).
 //!
 //! # Damage
 //!
-//! A peer whose log or state a restart finds damaged answers nobody, votes no more and is reported in
-//! [`Effects::damaged`]; placement replaces it by one with another id (D6). A group that lost the very
-//! record of its birth is known by its region, or destroyed unidentified (`shard/unidentified.rs`); and a
-//! peer that the damage may have taken whole is not created again (`shard/creation.rs`).
+//! If a restart finds a peer's log or state damaged, the peer stops responding and voting and is
+//! reported in [`Effects::damaged`]. Placement replaces it with a peer that has a new id (D6). A
+//! group that lost its birth record is identified from its region, or destroyed unidentified
+//! (`shard/unidentified.rs`). A peer that the damage may have erased completely is not created
+//! again (`shard/creation.rs`).
 //!
-//! # Sleep
+//! # Hibernation
 //!
-//! A group in which nothing happens sleeps: no ticks, no messages, and its lease lapses
-//! ([`ShardConfig::hibernate_after_ticks`]). Its leader asks all peers, and only when all are caught up
-//! and have agreed it tells them and sleeps itself ([`HibernationMessage`]). The shard ticks only who is awake. Sleep
-//! changes cost, never safety: what binds a peer also binds it while it hibernates.
+//! An idle group hibernates: it gets no ticks, sends no messages, and its lease expires
+//! ([`ShardConfig::hibernate_after_ticks`]). The leader first asks all peers. Once all are caught
+//! up and have agreed, it instructs them to hibernate and does so itself ([`HibernationMessage`]).
+//! The shard ticks only groups that are awake. Hibernation affects cost, never safety: a peer's
+//! vote holds still apply while it hibernates.
 //!
-//! * Any request, entry or heartbeat wakes. A sleeping voter that is asked for its vote refuses once,
-//!   wakes, and wakes the leader ([`HibernationMessage::Wake`]), which calls at once; if it does not, the voter is
-//!   free. Likewise a sleeping follower that a client asks. Who is asked for a vote by the very leader it
-//!   sleeps under, or is disowned by it ([`HibernationMessage::Disown`]), waits for nobody.
-//! * Nobody sleeps unless the stores that matter to it are fresh: for a leader those of all peers, for
-//!   the others the leader's. When one is lost, those wake that slept because it was fresh, and those
-//!   that it led campaign, staggered ([`ShardConfig::campaign_stagger`]).
-//! * A leader with a removed peer to dismiss, a snapshot to send, a child to wait for, or a membership
-//!   or split under way does not sleep. A sleeping one still dismisses, and still cuts its log.
-//! * Who sleeps through its own removal, because every word of it was lost, is told before the others
-//!   sleep again.
+//! * Any request, entry or heartbeat wakes a peer. A hibernating voter that receives a vote request
+//!   refuses it once, wakes, and wakes the leader ([`HibernationMessage::Wake`]). The leader sends
+//!   heartbeats immediately; if it does not, the voter is free to vote. A client request wakes a
+//!   hibernating follower and its leader in the same way. A follower stops waiting for its leader
+//!   if that leader requests its vote or sends [`HibernationMessage::Disown`].
+//! * A peer hibernates only while the stores it depends on are fresh: all peers' stores for a
+//!   leader, the leader's store for the others. When a store is lost, the peers that depended on it
+//!   wake, and the groups that it led start staggered campaigns
+//!   ([`ShardConfig::campaign_stagger`]).
+//! * A leader does not hibernate while it has a removed peer to dismiss, a snapshot to send, a
+//!   child to wait for, or a membership change or split in progress. A hibernating leader still
+//!   dismisses peers and compacts its log.
+//! * A hibernating peer misses its own removal if every message about it is lost. The leader
+//!   therefore notifies it again before the others hibernate.
 //!
-//! The shell has one [`StoreLiveness`] a process, whose documentation says how it is driven.
+//! The shell has one [`StoreLiveness`] per process. That type's documentation describes how to
+//! drive it.
 //!
 //! # Merges
 //!
-//! [`AdminAction::Merge`] freezes a region and makes it a part of its neighbour, or thaws it; which of
-//! both is decided by one entry of the neighbour's log. The order of things, why never both come to
-//! pass, and what every crash can leave of it stands in `shard/merging.rs`. In short:
+//! [`AdminAction::Merge`] freezes a region, which is then either merged into its neighbour or
+//! unfrozen. One entry in the neighbour's log decides the outcome. `shard/merging.rs` describes the
+//! steps, why the outcomes exclude each other, and how each crash is recovered. In short:
 //!
-//! * From proposing the freeze until its end is applied the source serves no read and accepts nothing.
-//! * The target commits only when all peers of the source have all of its log, and absorbs it on each
-//!   store only when the source's peer there has applied all of it.
-//! * A merge is committed only at the one epoch of the target that the freeze names, and rolled back
-//!   only once the target has left that epoch without it.
-//! * One batch holds the target's new range and the source's end. The source's log stays until that is
-//!   flushed; then its peer is destroyed, and its data stays.
+//! * The source serves no reads and accepts no proposals from proposing the freeze until the end of
+//!   the freeze is applied.
+//! * The target commits the merge only when all peers of the source have the source's whole log. On
+//!   each store, it absorbs the source only after the local source peer has applied that log.
+//! * A merge is committed only at the target epoch that the freeze names. It is rolled back only
+//!   after the target has left that epoch without committing it.
+//! * One batch holds the target's new range and the source's final state. The source's log is kept
+//!   until that batch is flushed. The source peer is then destroyed, and its data stays.
 //!
 //! # Checks
 //!
-//! [`AdminCommand::Check`] changes nothing. Every replica that applies it asks the shell for a sum over
-//! its state and data as of that entry ([`Effects::checks`]), so that somebody can compare them (F3).
-//! The shell takes its snapshot when it has written the run's batch; therefore a group applies nothing
-//! after a check in the same run, and goes on in its next, which a tick brings about if nothing else
-//! does. A replay after a restart sums up again: nobody waits for that, and it does no harm.
+//! [`AdminCommand::Check`] changes no state. Every replica that applies it asks the shell for a
+//! checksum of its state and data as of that entry ([`Effects::checks`]), so that the replicas can
+//! be compared (F3). The shell takes its snapshot after writing the run's batch. A group therefore
+//! applies nothing after a check in the same run, and continues in its next run, at the next tick
+//! at the latest. A replay after a restart computes the checksum again, which is harmless although
+//! no caller waits for it.
 
 mod codec;
 
@@ -152,7 +168,7 @@ mod run;
 mod shard;
 mod tombstone;
 
-// Not behind a feature: tests would enable it, and compile every crate above this one again.
+// Not behind a feature, because enabling it for tests would recompile every dependent crate.
 pub mod testing;
 
 pub use codec::{Decoder, Encoder, FormatError};

@@ -1,4 +1,4 @@
-//! The LSM as a shard sees it.
+//! A shard's read access to the LSM.
 
 use std::cell::OnceCell;
 
@@ -7,11 +7,11 @@ use tinykv_lsm::{Cached, Lsm, LsmError, Snapshot};
 
 use crate::machine::{KeyRange, Lookup, ReadError, Reader};
 
-/// Whether a read that failed is to be tried again, after so many failures before. It may wait: the
-/// shard cannot go on without the answer.
+/// Decides whether to retry a failed read, given the error and the number of earlier failures. It
+/// may block, because the shard cannot continue without the result.
 pub type Retry<'a> = &'a dyn Fn(&LsmError, u32) -> bool;
 
-/// One snapshot for one run, taken when first needed.
+/// A reader that uses one LSM snapshot per run, taken on first use.
 pub struct LsmReader<'a> {
     lsm: &'a Lsm,
     snapshot: OnceCell<Snapshot>,
@@ -19,7 +19,7 @@ pub struct LsmReader<'a> {
 }
 
 impl<'a> LsmReader<'a> {
-    /// A reader of the LSM as it is now.
+    /// Creates a reader for one run.
     pub fn new(lsm: &'a Lsm, retry: Retry<'a>) -> LsmReader<'a> {
         LsmReader {
             lsm,
@@ -48,7 +48,7 @@ impl Reader for LsmReader<'_> {
         match self.snapshot().get_cached(key) {
             Ok(Cached::Found(value)) => Lookup::Found(value),
             Ok(Cached::Missing) => Lookup::Missing,
-            // The job that reads it from disk meets the error, too, and reports it.
+            // The job that reads the key from disk hits the same error and reports it.
             Ok(Cached::NeedsRead) | Err(_) => Lookup::NotCached,
         }
     }
@@ -66,7 +66,7 @@ impl Reader for LsmReader<'_> {
     }
 }
 
-/// All pairs of a range.
+/// Returns all key-value pairs in `range`.
 pub fn read_pairs(snapshot: &Snapshot, range: &KeyRange) -> Result<Vec<(Bytes, Bytes)>, LsmError> {
     let mut pairs = Vec::new();
     let mut iter = snapshot.iter(&range.start, &range.end)?;

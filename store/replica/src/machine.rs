@@ -1,4 +1,4 @@
-//! The seam between replication and what is replicated.
+//! The interface between replication and the replicated state machine.
 
 use std::sync::Arc;
 
@@ -10,66 +10,70 @@ use crate::apply::Overlay;
 use crate::outcome::Refusal;
 use crate::region::{Region, RegionState};
 
-/// What a group replicates. One value per group, owned by its [`crate::Replica`].
+/// The state machine that a group replicates. Each group has one instance, owned by its
+/// [`crate::Replica`].
 ///
-/// Everything here is deterministic: the same commands in the same order give the same writes,
-/// replies and events on every replica. No clock, no randomness, no configuration, no I/O.
+/// Implementations must be deterministic: the same commands in the same order produce the same
+/// writes, replies and events on every replica. They must not use clocks, randomness, configuration
+/// or I/O.
 ///
-/// Data lives in the LSM, not in `self`. A machine that keeps a cache in `self` changes it only in
-/// [`StateMachine::apply`] when it answers `Ok`, and rebuilds it in [`StateMachine::restore`].
+/// Data is stored in the LSM, not in `self`. A machine that keeps a cache in `self` changes it only
+/// when [`StateMachine::apply`] returns `Ok`, and rebuilds it in [`StateMachine::restore`].
 pub trait StateMachine: Sized + Send + 'static {
-    /// What the waiter of a command gets.
+    /// The reply to a command's waiter.
     type Reply: Clone + Send + 'static;
 
-    /// A command, taken apart.
+    /// A decoded command.
     type Command;
 
-    /// The engine ranges that hold a region's data, without its metadata key: what snapshots
-    /// carry, installs replace, and destruction drops.
+    /// Returns the engine ranges that hold a region's data, excluding its metadata key. Snapshots
+    /// carry these ranges, installations replace them and destruction drops them.
     fn ranges(region: &Region) -> Vec<KeyRange>;
 
-    /// The engine key under which a group's [`RegionState`] is kept; outside all ranges.
+    /// Returns the engine key that stores a group's [`RegionState`]. It must be outside all data
+    /// ranges.
     fn state_key(group: GroupId) -> Bytes;
 
-    /// Takes a command apart: once where it is proposed, and once where it is applied.
+    /// Decodes a command. Called once at propose and once at apply.
     fn decode(command: &Bytes) -> Result<Self::Command, Refusal>;
 
-    /// Whether a command lies within the region. Asked at propose and again at apply, so it must depend
-    /// on nothing but its arguments.
+    /// Checks that a command is within the region. Called at propose and again at apply, so it must
+    /// depend only on its arguments.
     fn check(region: &Arc<Region>, command: &Self::Command) -> Result<(), Refusal>;
 
-    /// Engine keys whose values [`StateMachine::apply`] will need to decide. The shell reads them
-    /// into the cache while the entry replicates, if the group had to wait for the disk lately; purely a hint.
+    /// Returns the engine keys that [`StateMachine::apply`] will read. This is only a hint. If the
+    /// group recently had to wait for the disk, the shell prefetches the keys while the entry
+    /// replicates.
     fn wanted(_command: &Self::Command) -> Vec<Bytes> {
         Vec::new()
     }
 
-    /// Whether two regions that meet at this routing key may become one.
+    /// Returns whether two regions that meet at this routing key may be merged.
     fn may_join(_border: &[u8]) -> bool {
         true
     }
 
-    /// Whether a stored pair is part of what replicas have in common. What replicas may drop from
-    /// their disks each at its own time (values that expired) is not.
+    /// Returns whether a stored pair must be identical on all replicas. This is false for pairs
+    /// that each replica may drop at a different time, such as expired values.
     fn is_content(_state: &RegionState, _key: &[u8], _value: &Bytes) -> bool {
         true
     }
 
-    /// What the machine keeps in the state of a region ([`ApplyContext::set_machine`]) that has just
-    /// absorbed another, from what both kept. The default is for machines that keep nothing there.
+    /// Combines the machine data ([`ApplyContext::set_machine`]) of a merge's target and source
+    /// into that of the merged region. The default suits machines that store no such data.
     fn join(target: &Bytes, _source: &Bytes) -> Bytes {
         target.clone()
     }
 
-    /// The state was replaced as a whole: after creation, restart, a merge or an installed snapshot. A
-    /// machine that caches its (small) state reads it here; one that does not returns `Ok`.
+    /// Reloads the machine after its whole state was replaced by creation, a restart, a merge or a
+    /// snapshot. A machine that caches its (small) state reads it here. Other machines return `Ok`.
     fn restore(&mut self, state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError>;
 
     /// Applies one committed command.
     ///
-    /// On [`NeedsKeys`] nothing may have changed in `self`; what was written to `context` is
-    /// undone by the caller, the group waits until the shell has read the keys, and the command is
-    /// applied again from the start. Keys once asked for are answered from then on.
+    /// On [`NeedsKeys`], `self` must be unchanged. The caller discards the writes to `context`,
+    /// waits until the shell has read the keys, and applies the command again from the start. Keys
+    /// that were fetched once stay available for that command.
     fn apply(
         &mut self,
         region: &Arc<Region>,
@@ -84,7 +88,7 @@ pub trait StateMachine: Sized + Send + 'static {
 pub struct KeyRange {
     /// First key, inclusive.
     pub start: Bytes,
-    /// End, exclusive. Never empty: every range of the engine has an end.
+    /// End key, exclusive. Never empty, because every engine range is bounded.
     pub end: Bytes,
 }
 
@@ -92,43 +96,44 @@ pub struct KeyRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NeedsKeys(pub Vec<Bytes>);
 
-/// The shell's view of the LSM. It shows every batch of earlier [`crate::Effects`].
+/// The shell's view of the LSM. It includes the batches of all earlier [`crate::Effects`].
 pub trait Reader {
-    /// What memory knows about an engine key. Never does I/O.
+    /// Looks up an engine key in memory. Never does I/O.
     fn get(&self, key: &[u8]) -> Lookup;
 
-    /// A hint that [`Reader::get`] is about to be asked for this key.
+    /// Hints that [`Reader::get`] is about to be called for this key.
     fn announce(&self, _key: &[u8]) {}
 
-    /// The value of an engine key, from disk if need be. Only while a shard starts.
+    /// Returns the value of an engine key, reading from disk if necessary. Used only while a shard
+    /// starts.
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
-    /// All pairs of a range, from disk if need be. For machines whose whole state is small, in
-    /// [`StateMachine::restore`].
+    /// Returns all pairs in a range, reading from disk if necessary. Intended for
+    /// [`StateMachine::restore`] in machines whose whole state is small.
     fn scan(&self, range: &KeyRange) -> Result<Vec<(Bytes, Bytes)>, ReadError>;
 }
 
-/// What memory knows about a key.
+/// The result of an in-memory lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// Its value.
+    /// The key has this value.
     Found(Bytes),
-    /// That it does not exist.
+    /// The key does not exist.
     Missing,
-    /// Nothing: the answer is on disk.
+    /// The lookup needs a disk read.
     NotCached,
 }
 
-/// The engine could not read: damage, or an I/O error. The text names file and offset.
+/// An engine read failed because of corruption or an I/O error. The text names the file and offset.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ReadError(pub String);
 
-/// What applying a command may read and write.
+/// A command's read and write access during apply.
 ///
-/// Reads see, newest first: what this command wrote, what this run wrote so far, what was fetched
-/// for this command, and the shell's view. Writes go to the one batch of the run, together with
-/// the group's applied index.
+/// Reads consult, in order: this command's writes, this run's earlier writes, the values fetched
+/// for this command, and the shell's view. Writes go into the run's single batch, together with the
+/// group's applied index.
 pub struct ApplyContext<'a> {
     pub(crate) reader: &'a dyn Reader,
     pub(crate) overlay: &'a Overlay,
@@ -138,7 +143,7 @@ pub struct ApplyContext<'a> {
     pub(crate) staged: Staged,
 }
 
-/// What one command wrote so far.
+/// The pending writes of one command.
 #[derive(Default)]
 pub(crate) struct Staged {
     pub(crate) writes: Vec<Write>,
@@ -149,32 +154,32 @@ pub(crate) struct Staged {
 /// A change that a command makes to the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// A key gets a value.
+    /// Sets a key to a value.
     Put(Bytes, Bytes),
-    /// A key is removed.
+    /// Removes a key.
     Delete(Bytes),
-    /// All keys of a range are removed.
+    /// Removes all keys in a range.
     DeleteRange(KeyRange),
-    /// All keys of a table get their values.
+    /// Sets all keys of a table to their values.
     Ingest(TableImage),
 }
 
-/// Something a command did to a key, for watch, change feeds and the flight recorder.
+/// A change that a command made to a key, for watches, change feeds and the flight recorder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// The key as the state machine calls it.
+    /// The key, in the state machine's own form.
     pub key: Bytes,
-    /// What happened.
+    /// The kind of change.
     pub kind: ObservationKind,
 }
 
-/// What happened to a key.
+/// The kind of change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObservationKind {
-    /// It got a value.
+    /// The key was set.
     Put,
-    /// It was removed.
+    /// The key was removed.
     Delete,
-    /// It is the start of a range that was removed; the end follows as the next observation.
+    /// The key is the start of a removed range. The next observation holds the range's end.
     DeleteRange,
 }

@@ -1,6 +1,7 @@
-//! What a merge makes of two regions, as pure functions: asked at propose and again at apply.
+//! Pure functions that validate a merge and compute the resulting regions. They are used at propose
+//! and again at apply.
 //!
-//! Why this is safe, and in which order it happens, stands in `shard/merging.rs`.
+//! `shard/merging.rs` describes the protocol and why it is safe.
 
 use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId};
@@ -10,21 +11,22 @@ use crate::machine::StateMachine;
 use crate::outcome::MergeRefusal;
 use crate::region::{PeerRole, Region, RegionEpoch, RegionState, RoutingRange, StoreId};
 
-/// Groups a region remembers. Each is 17 bytes of its state.
+/// Maximum number of absorbed groups that a region records. Each takes 17 bytes of its state.
 const ABSORBED_MAX: usize = 32;
 
-/// What a region's state says about merges: its own, if it is the source of one, and those in which
-/// it was the target.
+/// The merge information in a region's state: its current merge as a source, and its past merges as
+/// a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Merges {
-    /// Whether it is a source.
+    /// The region's phase as a merge source.
     pub phase: MergePhase,
-    /// Whom it has absorbed, and whom those had absorbed before; the oldest first, each once. Ids of
-    /// groups are never used again: who is named here is no more.
+    /// The groups that this region has absorbed, including those that they had absorbed, oldest
+    /// first and without duplicates. Group ids are never reused, so a listed group is permanently
+    /// gone.
     pub absorbed: Vec<Absorbed>,
-    /// Every merge that gave the region a version above this one is among the absorbed.
+    /// `absorbed` lists every direct merge that gave the region a version above this one.
     pub forgotten: u64,
-    /// The same of those that came with another: all that came with a version above this one are there.
+    /// `absorbed` lists every inherited group that was added at a version above this one.
     pub forgotten_inherited: u64,
 }
 
@@ -34,10 +36,11 @@ pub enum MergePhase {
     /// Not merging.
     #[default]
     Apart,
-    /// It accepts and serves nothing until the merge is committed, in the target's log, or rolled
-    /// back, in its own.
+    /// The region accepts and serves no requests until the merge is committed in the target's log
+    /// or rolled back in its own.
     Frozen(Freeze),
-    /// The target has absorbed it. Seen by a restart before the peer here is destroyed.
+    /// The target has absorbed the region. A restart sees this phase if the local peer was not yet
+    /// destroyed.
     Merged {
         /// The target.
         into: MergeTarget,
@@ -49,15 +52,15 @@ pub enum MergePhase {
 pub struct MergeTarget {
     /// The target.
     pub group: GroupId,
-    /// Its first key when it was named, where that is known. An older region that still holds this key
-    /// on a store may yet bring the target to life there, by a split.
+    /// The target's first key when it was named, if known. An older region that still holds this
+    /// key on a store may yet create the target there by a split.
     pub start: Option<Bytes>,
 }
 
 /// The freeze of a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Freeze {
-    /// The entry of the source's log that froze it; names the attempt.
+    /// The entry in the source's log that froze it. Identifies the merge attempt.
     pub prepared: EntryId,
     /// The target.
     pub target: GroupId,
@@ -67,32 +70,32 @@ pub struct Freeze {
     pub epoch: RegionEpoch,
 }
 
-/// A group that is no more.
+/// A group that was merged into another region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Absorbed {
     /// The group.
     pub group: GroupId,
-    /// The version that the remembering region got with it.
+    /// The version that the absorbing region reached with this merge.
     pub version: u64,
-    /// Whether it came with another, which had absorbed it before.
+    /// Whether the group was inherited from a source that had absorbed it earlier.
     pub is_inherited: bool,
 }
 
-/// What a target knows of a merge it was named in.
+/// The status of a merge, as known to its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeStatus {
-    /// Nothing is decided here yet, or nothing that is known for certain.
+    /// The merge is undecided on this store, or its outcome is not known for certain.
     Open,
-    /// It was committed.
+    /// The merge was committed.
     Merged,
-    /// It can never be committed: the target has moved on without it.
+    /// The merge can never be committed, because the target has left the named epoch without it.
     Declined,
-    /// The target does not live here.
+    /// The target has no peer on this store.
     NotHere,
 }
 
 impl Freeze {
-    /// The region that will have absorbed the source.
+    /// Returns the region that will absorb the source.
     pub(crate) fn merge_target(&self) -> MergeTarget {
         MergeTarget {
             group: self.target,
@@ -102,13 +105,13 @@ impl Freeze {
 }
 
 impl MergeTarget {
-    /// Appends it to what is being written.
+    /// Appends the target to an encoder.
     pub fn encode_into(&self, to: &mut Encoder) {
         to.u64(self.group.0);
         to.option(self.start.as_ref(), Encoder::bytes);
     }
 
-    /// The opposite of [`MergeTarget::encode_into`].
+    /// Decodes a value written by [`MergeTarget::encode_into`].
     pub fn decode_from(from: &mut Decoder<'_>) -> Result<MergeTarget, FormatError> {
         Ok(MergeTarget {
             group: GroupId(from.u64()?),
@@ -118,7 +121,7 @@ impl MergeTarget {
 }
 
 impl Merges {
-    /// The freeze, if there is one.
+    /// Returns the freeze, if the region is frozen.
     pub fn freeze(&self) -> Option<&Freeze> {
         match &self.phase {
             MergePhase::Frozen(freeze) => Some(freeze),
@@ -126,22 +129,22 @@ impl Merges {
         }
     }
 
-    /// Whether a group is known to be no more.
+    /// Returns whether `group` is recorded as absorbed.
     pub fn has_absorbed(&self, group: GroupId) -> bool {
         self.absorbed.iter().any(|it| it.group == group)
     }
 
     fn remember(&mut self, absorbed: Absorbed) {
         if self.has_absorbed(absorbed.group) {
-            // It came by both of two ways, for instance the halves of a split.
+            // The group was inherited twice, for example through both halves of a split.
             return;
         }
         self.absorbed.push(absorbed);
         if self.absorbed.len() <= ABSORBED_MAX {
             return;
         }
-        // What is inherited goes first: a source asks the target that it named, or soon the region that
-        // has absorbed that.
+        // Evict inherited groups first: a source queries the target that it named, or soon
+        // afterwards the region that absorbed that target.
         let oldest = self.absorbed.iter().position(|it| it.is_inherited);
         let dropped = self.absorbed.remove(oldest.unwrap_or(0));
         let forgotten = match dropped.is_inherited {
@@ -197,7 +200,7 @@ impl Merges {
             })
         })?;
         if absorbed.len() > ABSORBED_MAX {
-            return Err(from.error("more is remembered than there is room for"));
+            return Err(from.error("too many absorbed groups"));
         }
         Ok(Merges {
             phase,
@@ -208,7 +211,7 @@ impl Merges {
     }
 }
 
-/// Whether a source may become part of a target.
+/// Checks that `source` may be merged into `target`.
 pub(crate) fn check<S: StateMachine>(source: &Region, target: &Region) -> Result<(), MergeRefusal> {
     if source.id == target.id {
         return Err(MergeRefusal::SameRegion);
@@ -235,7 +238,7 @@ fn stores(region: &Region) -> Vec<StoreId> {
     stores
 }
 
-/// The key at which they meet.
+/// Returns the key at which two regions meet, if they are adjacent.
 fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
     if !one.end.is_empty() && one.end == other.start {
         Some(&one.end)
@@ -246,7 +249,7 @@ fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
     }
 }
 
-/// The source once it is frozen.
+/// Returns the source's state after the freeze.
 pub(crate) fn frozen(source: &RegionState, target: &Region, prepared: EntryId) -> RegionState {
     let mut frozen = source.clone();
     frozen.region.epoch.version += 1;
@@ -260,7 +263,7 @@ pub(crate) fn frozen(source: &RegionState, target: &Region, prepared: EntryId) -
     frozen
 }
 
-/// The target once it has absorbed the source, which is frozen.
+/// Returns the target's state after it has absorbed the frozen source.
 pub(crate) fn merged<S: StateMachine>(target: &RegionState, source: &RegionState) -> RegionState {
     let RoutingRange { start, end } = target.region.range().hull(&source.region.range());
     let mut merged = target.clone();
@@ -271,7 +274,7 @@ pub(crate) fn merged<S: StateMachine>(target: &RegionState, source: &RegionState
     merged.machine = S::join(&target.machine, &source.machine);
     let merges = &mut merged.merges;
     if source.merges.forgotten > 0 || source.merges.forgotten_inherited > 0 {
-        // Of the source's own merges some are unknown: of what comes with it nothing is certain.
+        // The source has forgotten some of its merges, so the inherited list is incomplete.
         merges.forgotten_inherited = version;
     }
     let absorbed = |group, is_inherited| Absorbed {
@@ -286,7 +289,7 @@ pub(crate) fn merged<S: StateMachine>(target: &RegionState, source: &RegionState
     merged
 }
 
-/// What is left of a source once it is absorbed as its freeze says.
+/// Returns the source's final state after the target named in its freeze has absorbed it.
 pub(crate) fn remains(source: &RegionState) -> RegionState {
     let mut remains = source.clone();
     if let Some(freeze) = source.merges.freeze() {
@@ -296,7 +299,8 @@ pub(crate) fn remains(source: &RegionState) -> RegionState {
     remains
 }
 
-/// What a target's applied state says about a merge that names it at `epoch`.
+/// Returns the status of a merge that names the target at `epoch`, according to the target's
+/// applied state.
 pub(crate) fn status(target: &RegionState, source: GroupId, epoch: RegionEpoch) -> MergeStatus {
     let here = target.region.epoch;
     if target.merges.has_absorbed(source) {
@@ -308,7 +312,7 @@ pub(crate) fn status(target: &RegionState, source: GroupId, epoch: RegionEpoch) 
     }
 }
 
-/// The same, by the state of a region that has absorbed that target.
+/// Returns the status of a merge according to the state of a region that has absorbed its target.
 pub(crate) fn status_by_absorber(
     absorber: &RegionState,
     source: GroupId,

@@ -1,4 +1,4 @@
-//! How every request ends: exactly one [`Outcome`] per waiter.
+//! Request outcomes: exactly one [`Outcome`] per waiter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,140 +8,145 @@ use tinykv_raft::{EntryId, LogIndex, PeerId, Term};
 
 use crate::region::{Peer, Region, StoreId};
 
-/// Who waits for an answer: chosen by the shell, unique among the open requests of a shard.
+/// Identifies a pending request. The shell chooses it, and it is unique among a shard's pending
+/// requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 
-/// How a request ended (F1). `R` is the state machine's reply.
+/// The outcome of a request (F1). `R` is the state machine's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<R> {
-    /// Done, applied here, durable on a majority.
+    /// The request succeeded: it is applied locally and durable on a majority.
     Ok(Answer<R>),
-    /// It has not happened and never will. (For a read: it was not served; nothing is unknown.)
+    /// The request has not taken effect and never will. A read that was not served always ends this
+    /// way.
     DefinitelyNot(Refusal),
-    /// It may have happened, or may yet happen, at most once.
+    /// The request may have taken effect, or may still do so, at most once.
     Undetermined(Doubt),
 }
 
-/// What a successful request yields, by its kind.
+/// The result of a successful request, by kind of request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<R> {
     /// A command was applied.
     Applied {
-        /// Where it stands in the log.
+        /// The command's position in the log.
         entry: EntryId,
-        /// What the state machine says.
+        /// The state machine's reply.
         reply: R,
     },
-    /// A read may be served now: take the snapshot, then check epoch and range against the
-    /// published region.
+    /// A read may be served. Take the snapshot, then check epoch and range against the published
+    /// region.
     Read(ReadGrant),
-    /// A membership change or another administrative command was applied; the region after it.
+    /// A membership change or another administrative command was applied. Holds the resulting
+    /// region.
     Changed(Arc<Region>),
-    /// A split was applied: all parts, from left to right; the first is the region itself.
+    /// A split was applied. Holds all parts from left to right, starting with the original region.
     Split(Vec<Arc<Region>>),
-    /// Leadership went to this peer.
+    /// Leadership was transferred to the given peer.
     Transferred(PeerId),
 }
 
-/// Leave to read: a snapshot taken after this holds every write acknowledged before the request.
+/// Permission to read. A snapshot taken afterwards contains every write acknowledged before the
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadGrant {
-    /// The commit index the read had to wait for; applied here.
+    /// The commit index that the read waited for. It is applied locally.
     pub index: LogIndex,
     /// The region when the grant was made.
     pub region: Arc<Region>,
 }
 
-/// Why a request was not carried out. Each variant is a different thing for a client to do.
+/// The reason a request was rejected. Each variant calls for a different reaction from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Ask the leader, or wait for an election.
+    /// This peer is not the leader. Retry on the leader, or wait for an election.
     NotLeader {
         /// The leader, if known here.
         leader: Option<Peer>,
-        /// The term this is about.
+        /// This peer's current term.
         term: Term,
     },
-    /// The asker's view of the region is outdated (or newer than this replica's).
+    /// The client's view of the region is stale, or newer than this replica's.
     EpochNotMatch {
-        /// Regions as known here that cover what the asker meant.
+        /// The locally known regions that cover the requested range.
         regions: Vec<Arc<Region>>,
     },
-    /// There is no such group here.
+    /// The group has no peer on this store.
     RegionNotFound,
-    /// The request was meant for another peer of the group than the one that lives here.
+    /// The request is addressed to a peer other than the group's local one.
     PeerMismatch {
-        /// The peer that lives here.
+        /// The local peer.
         here: PeerId,
     },
-    /// A key of the command lies outside the region.
+    /// A key of the command is outside the region.
     KeyNotInRegion {
         /// The routing key.
         key: Bytes,
         /// The region as known here.
         region: Arc<Region>,
     },
-    /// Not now; nothing was proposed. Try again after the hint.
+    /// The request cannot be accepted at the moment, and nothing was proposed. Retry after `wait`.
     Busy {
-        /// What is short.
+        /// The exhausted resource or conflicting operation.
         reason: BusyReason,
-        /// When it may be worth trying again.
+        /// The suggested delay before a retry.
         wait: Duration,
     },
-    /// The region has not yet reached its replica count, so that nothing can be acknowledged (F4).
+    /// The region has not yet reached its replica count, so no write can be acknowledged (F4).
     NotOpen,
-    /// The request's own deadline had passed before it was proposed (K4), or, for a read, before
-    /// it could be served.
+    /// The request's deadline passed before it was proposed (K4) or, for a read, before it could be
+    /// served.
     DeadlineExceeded,
-    /// Another entry was committed at the place in the log that the command had.
+    /// Another entry was committed at the command's log index.
     Superseded {
-        /// The entry that stands there.
+        /// The entry that was committed instead.
         by: EntryId,
     },
-    /// The state machine cannot make sense of the command.
+    /// The state machine cannot decode the command.
     Malformed {
-        /// What is wrong.
+        /// A description of the problem.
         problem: &'static str,
     },
-    /// The membership change makes no sense.
+    /// The membership change is invalid.
     Membership(MembershipRefusal),
-    /// The split makes no sense.
+    /// The split is invalid.
     Split(SplitRefusal),
-    /// The merge makes no sense.
+    /// The merge is invalid.
     Merge(MergeRefusal),
-    /// A transfer of leadership did not come about in time; the old leader goes on.
+    /// A leader transfer did not complete in time. The old leader continues.
     TransferFailed,
-    /// The process is going down.
+    /// The process is shutting down.
     ShuttingDown,
     /// This replica is damaged and waits to be replaced.
     Damaged,
 }
 
-/// What is short, or in the way, when a request is refused with [`Refusal::Busy`].
+/// The exhausted resource or conflicting operation behind a [`Refusal::Busy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusyReason {
     /// Too many bytes are proposed and not yet committed.
     Uncommitted,
     /// Too many requests wait in this group.
     Waiters,
-    /// Too many requests wait for their shard. Said by the shell before a shard saw the request.
+    /// Too many requests are queued for the shard. The shell reports this before the shard sees the
+    /// request.
     Inbox,
-    /// Engine or log are behind with their writes. Said by the shell.
+    /// The engine or the log is behind with its writes. Reported by the shell.
     WriteStall,
-    /// No space is left on the disk. Said by the shell.
+    /// The disk is full. Reported by the shell.
     DiskFull,
-    /// Leadership is being handed over.
+    /// A leader transfer is in progress.
     Transferring,
     /// A new leader has not yet committed an entry of its own term.
     LeaderNotReady,
-    /// Another membership change is under way.
+    /// Another membership change is in progress.
     MembershipPending,
-    /// A split is under way.
+    /// A split is in progress.
     Splitting,
-    /// The region is about to become part of another one.
+    /// A merge is in progress.
     Merging,
-    /// A peer lacks too much of the log for the region to be merged.
+    /// A peer lags too far behind for the region to be merged.
     PeerBehind,
     /// The learner is too far behind to be promoted.
     LearnerBehind,
@@ -149,7 +154,7 @@ pub enum BusyReason {
     NotInService,
 }
 
-/// Why a membership change is refused.
+/// The reason a membership change is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipRefusal {
     /// The peer belongs to the region already.
@@ -160,25 +165,26 @@ pub enum MembershipRefusal {
     PeerUnknown(PeerId),
     /// Only a learner can be promoted.
     NotALearner(PeerId),
-    /// The last voter cannot leave.
+    /// The last voter cannot be removed or demoted.
     LastVoter,
-    /// The leader has to hand over its office before it can be removed or demoted by itself. Together
-    /// with other steps it can be: it hands over when it is no voter any more.
+    /// A single step cannot remove or demote the leader, which must transfer leadership first. A
+    /// change with several steps can: the leader then transfers leadership when it stops being a
+    /// voter.
     RemovesLeader(PeerId),
     /// Only a voter can be demoted.
     NotAVoter(PeerId),
     /// A peer is named by two steps.
     NamedTwice(PeerId),
-    /// There is no step, or there are more than are allowed at once.
+    /// The change has no steps, or more than the maximum.
     StepCount {
-        /// How many there are.
+        /// The number of steps in the change.
         steps: usize,
-        /// How many there may be; at least one.
+        /// The maximum number of steps. The minimum is one.
         steps_max: usize,
     },
 }
 
-/// Why a split is refused.
+/// The reason a split is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SplitRefusal {
     /// A split key is not in the region.
@@ -191,58 +197,58 @@ pub enum SplitRefusal {
         /// The routing key.
         key: Bytes,
     },
-    /// A split key does not follow the one before it.
+    /// A split key is not greater than the previous one.
     KeysNotAscending {
         /// The routing key.
         key: Bytes,
     },
-    /// The children's ids do not fit the region or the keys.
+    /// The children's ids do not match the region or the keys.
     WrongIds {
-        /// What is wrong.
+        /// A description of the problem.
         problem: &'static str,
     },
-    /// No key, or more than can be carried out at once.
+    /// The split has no keys, or more than the maximum.
     TooMany {
-        /// How many keys there were.
+        /// The number of keys in the request.
         keys: usize,
-        /// How many there may be; at least one.
+        /// The maximum number of keys. The minimum is one.
         keys_max: usize,
     },
 }
 
-/// Why a merge is refused.
+/// The reason a merge is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MergeRefusal {
     /// Source and target are the same region.
     SameRegion,
-    /// The regions do not touch.
+    /// The regions are not adjacent.
     NotNeighbours,
-    /// The boundary between them has to stay, whatever else happens.
+    /// The state machine requires a permanent boundary between the regions.
     BorderStays {
         /// The routing key.
         key: Bytes,
     },
-    /// One of them has a learner, or is between two memberships.
+    /// One of the regions has a learner or is in a joint membership.
     MembershipUnsettled,
-    /// Their peers are not on the same stores.
+    /// The regions' peers are not on the same stores.
     OtherStores,
-    /// The target is about to become part of another region itself.
+    /// The target is itself being merged into another region.
     TargetMerging,
-    /// The freeze that is to be ended is not in force.
+    /// The source is not frozen for this merge.
     NotFrozen,
 }
 
-/// Why the outcome of a proposed command is unknown.
+/// The reason the outcome of a proposed command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The deadline passed while the command stood in the log.
+    /// The deadline passed while the command was pending in the log.
     DeadlineExceeded,
-    /// The replica was removed or destroyed while the command stood in its log.
+    /// The replica was removed or destroyed while the command was pending in its log.
     RegionGone,
-    /// A snapshot jumped over the command's place in the log.
+    /// A snapshot skipped over the command's log index.
     SnapshotInstalled,
-    /// The process went down while the command stood in the log.
+    /// The process shut down while the command was pending in the log.
     ShuttingDown,
-    /// The replica was found damaged while the command stood in the log.
+    /// The replica was found damaged while the command was pending in the log.
     Damaged,
 }

@@ -1,15 +1,15 @@
-//! Which peers live on a store, and at which epochs, as one number.
+//! A hash of the peers on a store and their epochs.
 //!
-//! Two sides that agree on the number agree on every peer and every epoch: a peer more or less, or one that
-//! has yet to apply a change of its region, gives another number. Placement compares what stores hold with
-//! what they should hold, before it lets tombstones go. The number travels between processes of different
-//! versions, so how it is made never changes.
+//! Two sides that agree on the hash agree on every peer and every epoch. An extra or missing peer
+//! changes the hash, and so does a peer that has yet to apply a change of its region. Placement
+//! compares each store's actual and expected hash before it releases tombstones. Processes of
+//! different versions exchange the hash, so its computation must never change.
 
 use tinykv_raft::{GroupId, PeerId};
 
 use crate::region::RegionEpoch;
 
-/// A sum over peers; 0 for none. The order does not matter.
+/// An order-independent sum of peer hashes; 0 for no peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence(pub u64);
 

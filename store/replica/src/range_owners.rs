@@ -1,10 +1,9 @@
-//! Which group owns which keys on a store, over all its shards.
+//! Tracks which group owns which keys on a store, across all its shards.
 //!
-//! Two groups must never hold the same keys on one store: one would be dropped or overwritten
-//! with the other. A group holds keys from the moment its peer is created (those that
-//! the leader's message tells) until its data is durably gone. What it holds follows its region;
-//! the parts of a split change hands under one lock, so that there is no moment in which the keys
-//! of a child are free.
+//! Two groups must never hold the same keys on one store, because dropping or overwriting one would
+//! affect the other. A group holds keys from the creation of its peer, starting with the range in
+//! the leader's message, until its data is durably deleted. The held range follows the region. A
+//! split reassigns all its parts under one lock, so a child's keys are never unowned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,15 +12,15 @@ use tinykv_raft::GroupId;
 
 use crate::region::RoutingRange;
 
-/// What groups hold; one for all shards of a store.
+/// The key range held by each group. All shards of a store share one instance.
 #[derive(Debug, Default)]
 pub struct RangeOwners {
     holdings: Mutex<BTreeMap<GroupId, RoutingRange>>,
 }
 
 impl RangeOwners {
-    /// The first claim of a peer that is created: refused as well when the group holds keys
-    /// already, on whatever shard.
+    /// Claims the range of a newly created peer. Fails if the range overlaps another group's, or if
+    /// the group already holds keys on any shard.
     pub(crate) fn claim_first(&self, group: GroupId, range: &RoutingRange) -> Result<(), GroupId> {
         let mut holdings = self.lock();
         let holder = holdings.iter().find(|(_, held)| held.overlaps(range));
@@ -35,12 +34,12 @@ impl RangeOwners {
         Ok(())
     }
 
-    /// Gives a group these keys instead of what it held, unless another group holds some of them.
+    /// Replaces the group's range with `range`, unless another group holds some of its keys.
     pub(crate) fn claim(&self, group: GroupId, range: &RoutingRange) -> Result<(), GroupId> {
         self.claim_beside(group, range, &BTreeSet::new())
     }
 
-    /// The same, but that some others may hold them, too: they die of it.
+    /// Like `claim`, but allows overlap with the `dying` groups, which the installation destroys.
     pub(crate) fn claim_beside(
         &self,
         group: GroupId,
@@ -57,7 +56,7 @@ impl RangeOwners {
         Ok(())
     }
 
-    /// Notes what groups hold by what they have applied, all at once.
+    /// Atomically records the ranges that groups hold according to their applied state.
     pub(crate) fn hold(&self, regions: impl IntoIterator<Item = (GroupId, RoutingRange)>) {
         let mut regions = regions.into_iter().peekable();
         if regions.peek().is_some() {
@@ -65,19 +64,21 @@ impl RangeOwners {
         }
     }
 
-    /// Notes what a damaged peer leaves, unless it holds keys already: of these, or more.
+    /// Records the range of a damaged peer's leftover data, unless the group already holds a range,
+    /// which covers at least these keys.
     pub(crate) fn keep(&self, group: GroupId, range: RoutingRange) {
         self.lock().entry(group).or_insert(range);
     }
 
-    /// Those of some groups that hold anything.
+    /// Returns those of `groups` that hold any keys.
     pub(crate) fn holders(&self, groups: impl Iterator<Item = GroupId>) -> BTreeSet<GroupId> {
         let holdings = self.lock();
         groups.filter(|it| holdings.contains_key(it)).collect()
     }
 
-    /// Whether a region older than the merge target, but not the source, holds the key: the target may
-    /// have been split from it, and is created here when that is applied. Ids rise.
+    /// Returns whether a region older than the merge target, other than the source, holds `key`.
+    /// The target may have been split from that region, and is then created on this store when the
+    /// split is applied. Ids increase, so an older region has a lower id.
     pub(crate) fn is_held_by_older_region(
         &self,
         key: &[u8],
@@ -91,12 +92,12 @@ impl RangeOwners {
         older.any(|(_, held)| held.contains(key))
     }
 
-    /// Nothing of the group is left.
+    /// Releases the group's range.
     pub(crate) fn release(&self, group: GroupId) {
         self.lock().remove(&group);
     }
 
-    /// A panic of another thread in here leaves a map that is whole.
+    /// Locks the map. Poisoning is ignored, because a panic cannot leave the map inconsistent.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, RoutingRange>> {
         self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -122,7 +123,7 @@ mod tests {
         assert_eq!(range_owners.claim(two, &range("c", "")), Err(one));
         assert_eq!(range_owners.claim(two, &range("m", "")), Ok(()));
         assert_eq!(range_owners.claim(one, &range("b", "z")), Err(two));
-        // A refused claim changes nothing, and a group does not stand in its own way.
+        // A rejected claim changes nothing, and a group does not conflict with its own range.
         assert_eq!(range_owners.claim(two, &range("l", "z")), Err(one));
         assert_eq!(range_owners.claim(two, &range("n", "z")), Ok(()));
         assert_eq!(range_owners.claim_first(two, &range("y", "z")), Err(two));

@@ -1,4 +1,4 @@
-//! Payloads of the log's life-and-death records (fourth and fifth invariant of the log).
+//! Payloads of the log's peer lifecycle records (the log's fourth and fifth invariants).
 
 use bytes::Bytes;
 use tinykv_raft::{GroupId, LogIndex, PeerId};
@@ -12,46 +12,46 @@ const FORMAT_BIRTH: u8 = 3;
 const FORMAT_TOMBSTONE: u8 = 3;
 const FORMAT_INSTALLING: u8 = 2;
 
-/// Where a group came from: an entry of its parent's log.
+/// The split that created a group: an entry in its parent's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitPoint {
     /// The parent.
     pub group: GroupId,
-    /// The parent's peer on the same store: a younger one has never seen the split.
+    /// The parent's peer on the same store. A newer peer of the parent never applies the split.
     pub peer: PeerId,
-    /// The split, in the parent's log.
+    /// The index of the split in the parent's log.
     pub index: LogIndex,
 }
 
-/// Payload of [`tinykv_wal::Record::Birth`]: who was born, and with what.
+/// Payload of [`tinykv_wal::Record::Birth`]: the created peer and its initial state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BirthRecord {
     /// The peer.
     pub peer: Peer,
-    /// The epoch at which it was a member for certain: of its first state, or of the message that
-    /// called it into life.
+    /// An epoch at which the peer was certainly a member: that of its first state, or of the
+    /// message that created it.
     pub epoch: RegionEpoch,
-    /// The first key of its region at that epoch. It leaves the region only in a merge: whoever holds it
-    /// later knows what became of the region.
+    /// The region's first key at that epoch. Only a merge can take this key from the region, so the
+    /// key's later owner reveals what happened to the region.
     pub start: Bytes,
-    /// Its first state; `None` for a peer that a leader's message called into life and that waits
-    /// for a snapshot.
+    /// The peer's first state. `None` if a leader's message created the peer, which then waits for
+    /// a snapshot.
     pub state: Option<RegionState>,
-    /// The split it was born in, if it was. Until the parent here has applied that, the engine
-    /// has nothing of this peer.
+    /// The split that created the peer, if any. The engine has no data for this peer until the
+    /// local parent has applied that split.
     pub parent: Option<SplitPoint>,
-    /// Whether it may have lived here before, and voted, and was lost with a part of the log: it was
-    /// called into life, without a state, and takes no part (D6).
+    /// Whether the peer may have existed and voted on this store before part of the log was lost.
+    /// Such a peer is created by a message, has no state and does not participate (D6).
     pub may_have_lived: bool,
 }
 
-/// What a birth record says of the first state.
+/// Tags for the first state in a birth record.
 const NO_STATE: u8 = 0;
 const STATE: u8 = 1;
 const NO_STATE_ANY_MORE: u8 = 2;
 
 impl BirthRecord {
-    /// The payload's bytes.
+    /// Encodes the payload.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_BIRTH);
         to.peer(self.peer);
@@ -69,7 +69,7 @@ impl BirthRecord {
         to.finish()
     }
 
-    /// The opposite of [`BirthRecord::encode`].
+    /// Decodes a payload written by [`BirthRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<BirthRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_BIRTH, "birth record")?;
         let peer = from.peer()?;
@@ -79,7 +79,7 @@ impl BirthRecord {
             NO_STATE => (None, false),
             STATE => (Some(RegionState::decode_from(&mut from)?), false),
             NO_STATE_ANY_MORE => (None, true),
-            _ => return Err(from.error("neither with a state nor without")),
+            _ => return Err(from.error("unknown tag for the first state")),
         };
         let parent = from.option(decode_parent)?;
         from.end()?;
@@ -94,24 +94,25 @@ impl BirthRecord {
     }
 }
 
-/// Payload of [`tinykv_wal::Record::Tombstone`]: who died, and what is left of it.
+/// Payload of [`tinykv_wal::Record::Tombstone`]: the destroyed peer and its leftover data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TombstoneRecord {
-    /// The dead peer: this and older ones of the group never come back here.
+    /// The destroyed peer. Neither it nor an older peer of the group is ever recreated on this
+    /// store.
     pub peer: Peer,
-    /// The last region it knew, as long as its data may still be in the engine; `None` once that
-    /// is dropped (or if there never was any).
+    /// The peer's last region, while its data may still be in the engine. `None` once the data is
+    /// dropped, or if there never was any.
     pub leftover: Option<Region>,
-    /// The split it was born in, as in [`BirthRecord::parent`]: as long as the parent here has not
-    /// applied that again, the parent's log may bring back what was this peer's.
+    /// The split that created the peer, as in [`BirthRecord::parent`]. Until the local parent has
+    /// reapplied that split, replaying its log may restore this peer's data.
     pub parent: Option<SplitPoint>,
-    /// The region that it became a part of, if it died of a merge: its data is that region's, and
-    /// stays.
+    /// The region that absorbed the peer, if a merge destroyed it. The data then belongs to that
+    /// region and is kept.
     pub merged_into: Option<MergeTarget>,
 }
 
 impl TombstoneRecord {
-    /// The payload's bytes.
+    /// Encodes the payload.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_TOMBSTONE);
         to.peer(self.peer);
@@ -121,7 +122,7 @@ impl TombstoneRecord {
         to.finish()
     }
 
-    /// The opposite of [`TombstoneRecord::encode`].
+    /// Decodes a payload written by [`TombstoneRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<TombstoneRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_TOMBSTONE, "tombstone record")?;
         let record = TombstoneRecord {
@@ -153,25 +154,25 @@ fn decode_parent(from: &mut Decoder<'_>) -> Result<SplitPoint, FormatError> {
 /// redo the ingest after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstallRecord {
-    /// Where the files are.
+    /// The snapshot's files.
     pub handle: SnapshotHandle,
-    /// The region before, whose ranges are dropped as well; `None` for a new peer.
+    /// The region before the installation, whose ranges are dropped as well. `None` for a new peer.
     pub before: Option<Region>,
-    /// The region afterwards.
+    /// The region's state after the installation.
     pub after: RegionState,
-    /// Regions that were merged into it while it lagged and whose peers here die with the
-    /// installation; their ranges are dropped as well.
+    /// Regions that were merged into this one while the peer lagged. The installation destroys
+    /// their local peers and drops their ranges as well.
     pub absorbed: Vec<Region>,
 }
 
 impl InstallRecord {
-    /// All regions of whose data nothing older stays.
+    /// Returns all regions whose existing data the installation drops.
     pub fn dropped(&self) -> impl Iterator<Item = &Region> {
         let others = self.before.iter().chain(&self.absorbed);
         std::iter::once(&self.after.region).chain(others)
     }
 
-    /// The payload's bytes.
+    /// Encodes the payload.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_INSTALLING);
         to.u64(self.handle.0);
@@ -181,7 +182,7 @@ impl InstallRecord {
         to.finish()
     }
 
-    /// The opposite of [`InstallRecord::encode`].
+    /// Decodes a payload written by [`InstallRecord::encode`].
     pub fn decode(bytes: &Bytes) -> Result<InstallRecord, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_INSTALLING, "install record")?;
         let record = InstallRecord {

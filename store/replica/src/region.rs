@@ -1,4 +1,4 @@
-//! Regions and peers as values: what a group is responsible for, and who belongs to it.
+//! Value types for regions and peers: a group's key range and its members.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use tinykv_raft::{Configuration, EntryId, GroupId, PeerId};
 use crate::codec::{Decoder, Encoder, FormatError};
 use crate::merge::Merges;
 
-/// A store of the cluster (for placement's own group: one of its members). Never 0, never reused.
+/// The id of a store, or of a member in placement's own group. Never 0, never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u64);
 
@@ -18,10 +18,10 @@ impl fmt::Display for StoreId {
     }
 }
 
-/// What a peer does in its group.
+/// A peer's role in its group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerRole {
-    /// Votes, now and after.
+    /// Votes. In a joint membership, it votes in both halves.
     #[default]
     Voter,
     /// Receives the log without a vote.
@@ -30,18 +30,18 @@ pub enum PeerRole {
     IncomingVoter,
     /// Joint: votes in the outgoing half only, and becomes a learner.
     DemotingVoter,
-    /// Joint: votes in the outgoing half only, and is removed. To those who speak TiKV's protocol it
-    /// is a demoting voter.
+    /// Joint: votes in the outgoing half only, and is removed. TiKV's protocol shows it as a
+    /// demoting voter.
     LeavingVoter,
 }
 
 impl PeerRole {
-    /// Whether its vote counts, in whichever half.
+    /// Returns whether the role votes, in either half of a joint membership.
     pub fn votes(self) -> bool {
         self != PeerRole::Learner
     }
 
-    /// Whether it is one of those that exist only while a region is between two memberships.
+    /// Returns whether the role exists only in a joint membership.
     pub fn is_joint(self) -> bool {
         !matches!(self, PeerRole::Voter | PeerRole::Learner)
     }
@@ -50,16 +50,16 @@ impl PeerRole {
 /// One replica of a region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
-    /// Unique over the life of the cluster: a replaced peer gets a new id.
+    /// The peer's id, unique over the life of the cluster: a replacement peer gets a new id.
     pub id: PeerId,
-    /// Where it lives.
+    /// The store that hosts the peer.
     pub store: StoreId,
-    /// What it does.
+    /// The peer's role.
     pub role: PeerRole,
 }
 
 impl Peer {
-    /// A voter on a store.
+    /// Creates a voter on `store`.
     pub fn voter(id: PeerId, store: StoreId) -> Peer {
         Peer {
             id,
@@ -68,7 +68,7 @@ impl Peer {
         }
     }
 
-    /// A learner on a store.
+    /// Creates a learner on `store`.
     pub fn learner(id: PeerId, store: StoreId) -> Peer {
         Peer {
             id,
@@ -78,12 +78,12 @@ impl Peer {
     }
 }
 
-/// How often a region changed. Both numbers only grow (M2).
+/// Counters of a region's changes. Neither ever decreases (M2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RegionEpoch {
-    /// Raised by every change of membership, by the number of its steps.
+    /// Increased by every membership change, by its number of steps.
     pub conf_ver: u64,
-    /// Raised by every change of the range (split, merge).
+    /// Increased by every change of the range (split, merge).
     pub version: u64,
 }
 
@@ -94,13 +94,13 @@ impl RegionEpoch {
         version: 1,
     };
 
-    /// Whether a region can have come so far: both numbers are far from their end.
+    /// Returns whether the epoch is plausible: both counters are far below overflow.
     pub(crate) fn is_possible(self) -> bool {
         const END: u64 = 1 << 62;
         self.conf_ver < END && self.version < END
     }
 
-    /// Whether this epoch is older than the other in any respect.
+    /// Returns whether either counter is lower than in `other`.
     pub fn is_behind(self, other: RegionEpoch) -> bool {
         self.conf_ver < other.conf_ver || self.version < other.version
     }
@@ -112,22 +112,23 @@ impl fmt::Display for RegionEpoch {
     }
 }
 
-/// A contiguous range of routing keys and the peers that hold it; equally placement's own group.
+/// A contiguous range of routing keys and the peers that hold it. Also describes placement's own
+/// group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Region {
-    /// The group, for ever: a split gives the new half a new id.
+    /// The group's id, which never changes. A split gives each child a new id.
     pub id: GroupId,
     /// First routing key, inclusive; empty is the beginning of the space.
     pub start: Bytes,
     /// End, exclusive; empty is the end of the space.
     pub end: Bytes,
-    /// How often it changed.
+    /// The region's epoch.
     pub epoch: RegionEpoch,
-    /// All peers, sorted by id. At most one of them on a store.
+    /// All peers, sorted by id. At most one per store.
     pub peers: Vec<Peer>,
 }
 
-/// A range of routing keys, as regions have them.
+/// A region's range of routing keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutingRange {
     /// First routing key, inclusive; empty is the beginning of the space.
@@ -137,7 +138,7 @@ pub struct RoutingRange {
 }
 
 impl RoutingRange {
-    /// The smallest range that holds both.
+    /// Returns the smallest range that contains both ranges.
     pub(crate) fn hull(&self, other: &RoutingRange) -> RoutingRange {
         let end = if self.end.is_empty() || other.end.is_empty() {
             Bytes::new()
@@ -150,12 +151,12 @@ impl RoutingRange {
         }
     }
 
-    /// Whether a routing key lies in the range.
+    /// Returns whether the range contains a routing key.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_ref() && (self.end.is_empty() || key < self.end.as_ref())
     }
 
-    /// Whether two ranges share a key.
+    /// Returns whether the two ranges share a key.
     pub fn overlaps(&self, other: &RoutingRange) -> bool {
         (self.end.is_empty() || other.start < self.end)
             && (other.end.is_empty() || self.start < other.end)
@@ -163,7 +164,7 @@ impl RoutingRange {
 }
 
 impl Region {
-    /// Its keys.
+    /// Returns the region's key range.
     pub fn range(&self) -> RoutingRange {
         RoutingRange {
             start: self.start.clone(),
@@ -171,33 +172,34 @@ impl Region {
         }
     }
 
-    /// Whether a routing key lies in the range.
+    /// Returns whether the region contains a routing key.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_ref() && (self.end.is_empty() || key < self.end.as_ref())
     }
 
-    /// Whether two ranges share a key.
+    /// Returns whether the two regions share a key.
     pub fn overlaps(&self, other: &Region) -> bool {
         (self.end.is_empty() || other.start < self.end)
             && (other.end.is_empty() || self.start < other.end)
     }
 
-    /// The peer with this id.
+    /// Returns the peer with this id.
     pub fn peer(&self, id: PeerId) -> Option<Peer> {
         self.peers.iter().copied().find(|peer| peer.id == id)
     }
 
-    /// The peer on this store.
+    /// Returns the peer on `store`.
     pub fn peer_on(&self, store: StoreId) -> Option<Peer> {
         self.peers.iter().copied().find(|peer| peer.store == store)
     }
 
-    /// Whether it is between two memberships: majorities of both decide.
+    /// Returns whether the region is in a joint membership, which needs majorities of both the old
+    /// and the new voters.
     pub fn is_joint(&self) -> bool {
         self.peers.iter().any(|peer| peer.role.is_joint())
     }
 
-    /// The Raft configuration these peers stand for.
+    /// Returns the Raft configuration that corresponds to the region's peers.
     pub fn configuration(&self) -> Configuration {
         let mut configuration = Configuration::default();
         let joint = self.is_joint();
@@ -228,25 +230,25 @@ impl Region {
     }
 }
 
-/// All that is replicated about a region beside its data: the value of its metadata key, written
-/// in the batch that applies the change, carried by snapshots and births.
+/// A region's replicated metadata, stored under its metadata key. It is written in the batch that
+/// applies a change, and included in snapshots and birth records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegionState {
     /// Range, epoch, peers.
     pub region: Region,
-    /// Whether commands are accepted: false from bootstrap until the region has once reached its
-    /// replica count ([`crate::AdminCommand::Open`]), so that nothing is acknowledged with fewer
-    /// replicas than promised (F4). Never goes back to false. Reads are served all the while.
+    /// Whether commands are accepted. It is false from bootstrap until the region first reaches its
+    /// replica count ([`crate::AdminCommand::Open`]), so that no write is acknowledged with fewer
+    /// replicas than configured (F4). It never reverts to false. Reads are served regardless.
     pub open: bool,
-    /// What the state machine wants to keep beside its data ([`crate::ApplyContext::set_machine`]),
-    /// for example the expiry clock. Small: it is rewritten as a whole.
+    /// The state machine's own metadata ([`crate::ApplyContext::set_machine`]), such as the expiry
+    /// clock. It should be small, because every change rewrites all of it.
     pub machine: Bytes,
-    /// What became of merges.
+    /// The region's merge phase and merge history.
     pub merges: Merges,
 }
 
 impl RegionState {
-    /// A state that was never part of a merge.
+    /// Creates a state with no merge history.
     pub fn new(region: Region, open: bool, machine: Bytes) -> RegionState {
         RegionState {
             region,
@@ -256,7 +258,7 @@ impl RegionState {
         }
     }
 
-    /// The bytes of the metadata key. The first is the format.
+    /// Encodes the value of the metadata key. The first byte is the format.
     pub fn encode(&self) -> Bytes {
         let mut to = Encoder::new(FORMAT_REGION_STATE);
         self.encode_into(&mut to);
@@ -270,7 +272,7 @@ impl RegionState {
         self.merges.encode_into(to);
     }
 
-    /// The opposite of [`RegionState::encode`]; never panics, whatever the bytes.
+    /// Decodes a value written by [`RegionState::encode`]. Never panics, whatever the input.
     pub fn decode(bytes: &Bytes) -> Result<RegionState, FormatError> {
         let mut from = Decoder::new(bytes, FORMAT_REGION_STATE, "region state")?;
         let state = RegionState::decode_from(&mut from)?;
@@ -288,8 +290,8 @@ impl RegionState {
     }
 }
 
-/// The place in the log at which the life of a group begins. It is not 0, so that a peer that
-/// knows nothing always needs a snapshot (and with it the region's description) first.
+/// The log position at which every group starts. It is not 0, so that an empty peer always needs a
+/// snapshot first, which also gives it the region's description.
 pub const FIRST_ENTRY: EntryId = EntryId {
     term: tinykv_raft::Term(1),
     index: tinykv_raft::LogIndex(1),

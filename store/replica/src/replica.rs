@@ -49,34 +49,35 @@ use self::splitting::{ProposedSplit, Splitting};
 use self::transfer::Transfer;
 use self::write_times::TimedEntry;
 
-/// One group's peer: its Raft core, its region, its state machine and everybody who waits.
+/// One group's peer: its Raft core, region, state machine and pending requests.
 ///
-/// A value of its own without threads or handles, so that a group can be handed to another shard
-/// at a moment when nothing of it is under way.
+/// It owns no threads or handles, so a group can be moved to another shard whenever it has no work
+/// in progress.
 pub struct Replica<S: StateMachine> {
     group: GroupId,
     peer: Peer,
     life: Life,
-    /// The epoch at which this peer was a member for certain when it was born.
+    /// An epoch at which this peer was certainly a member, recorded at its creation.
     birth_epoch: RegionEpoch,
-    /// What is applied, but for the data. `None` until the first snapshot.
+    /// The applied region state, excluding the data. `None` until the first snapshot.
     state: Option<Arc<RegionState>>,
     /// `state.region`, shared with answers.
     region: Arc<Region>,
-    /// Whether `state` differs from what the LSM has (or will have with this run's batch).
+    /// Whether `state` differs from the value in the LSM, including this run's batch.
     is_state_dirty: bool,
     /// The last applied entry.
     applied: EntryId,
     raft: Raft,
     machine: S,
 
-    /// Committed, not yet applied, in order.
+    /// Committed entries waiting for apply, in order.
     committed: VecDeque<Entry>,
     committed_bytes: usize,
     parked: Option<Parked>,
-    /// Proposals whose keys are still read ahead. That wakes a thread, in vain while the keys are in memory.
+    /// The number of upcoming proposals whose keys are prefetched. Prefetching wakes a thread,
+    /// which is wasted work while the keys are in memory.
     prefetches_left: u32,
-    /// A check was applied in this run: nothing after it may be.
+    /// Whether this run applied a check. No later entry may be applied in the same run.
     is_being_checked: bool,
     overlay: Overlay,
 
@@ -84,46 +85,47 @@ pub struct Replica<S: StateMachine> {
     transfer: Option<Transfer>,
     merging: Merging,
 
-    /// A snapshot stepped into the core that waits for its verdict.
+    /// A snapshot that was stepped into the core and awaits its decision.
     offered: Option<Offer>,
-    /// The core asked for these; they are as of what this run applies.
+    /// Snapshots requested by the core. They are taken after this run's entries are applied.
     snapshots_wanted: Vec<SnapshotRequest>,
-    /// The snapshots being sent: to whom, and as of which entry.
+    /// The snapshots being sent: each receiver and the snapshot's last entry.
     sending: BTreeMap<PeerId, EntryId>,
     log: LogExtent,
-    /// As the leader: the entry whose way to the disk is timed.
+    /// On a leader, the entry whose write latency is being measured.
     timed: Option<TimedEntry>,
 
-    /// The lease as published.
+    /// The last published lease.
     published: Option<LeaseCell>,
-    /// As the leader: removed peers that are to be dismissed once nobody can need their votes.
+    /// On a leader, removed peers to dismiss once their votes cannot be needed.
     dismissing: Vec<Peer>,
-    /// As the leader: those that were told since the group last slept, the latest of them.
+    /// On a leader, the most recent peers dismissed since the group last hibernated.
     dismissed: Vec<Peer>,
-    /// Leadership as announced.
+    /// The last announced role, leader and term.
     leadership: LeadershipChange,
-    /// Peers beyond the region's that spoke to us, so that they can be answered.
+    /// Peers outside the region that contacted this peer, kept so that they can be answered.
     non_members: BTreeMap<PeerId, Peer>,
-    /// Of a leader: when each peer was last heard from.
+    /// On a leader, the time of the last message from each peer.
     heard: BTreeMap<PeerId, Duration>,
     rest: IdleState,
-    /// The leader's store is dead: when to campaign.
+    /// The time to campaign, set when the leader's store is dead.
     campaign_at: Option<Duration>,
     /// Ticks since a leader was last known.
     leaderless_ticks: u32,
-    /// The split it was born in.
+    /// The split that created this peer, if any.
     parent: Option<SplitPoint>,
-    /// It woke beside the parent's leader and may campaign at once.
+    /// Whether this child was activated on the store of the parent's leader and may campaign
+    /// immediately.
     campaigns_first: bool,
-    /// As the leader: the split in the log that is not applied.
+    /// On a leader, the split that is proposed but not applied.
     proposed_split: Option<ProposedSplit>,
     /// The committed split that apply has reached.
     splitting: Option<Splitting>,
-    /// The last split or merge here that others depend on.
+    /// The index of the last split or merge that other local groups depend on.
     split_floor: LogIndex,
 }
 
-/// The first committed entry needs values from disk.
+/// The first committed entry, while it waits for values from disk.
 #[derive(Debug)]
 struct Parked {
     entry: EntryId,
@@ -132,12 +134,12 @@ struct Parked {
     fetched: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-/// A received snapshot before the core has decided.
+/// A received snapshot that the core has not yet accepted or rejected.
 #[derive(Debug)]
 struct Offer {
     state: RegionState,
     handle: SnapshotHandle,
-    /// Regions it has absorbed whose peers here die with its installation.
+    /// The absorbed regions whose local peers the installation destroys.
     sources: Stopped,
 }
 
@@ -148,53 +150,53 @@ pub(crate) struct Install {
     metadata: SnapshotMetadata,
     state: Arc<RegionState>,
     before: Option<Arc<Region>>,
-    /// What regions that die with it leave.
+    /// The absorbed regions whose data the installation drops.
     absorbed: Vec<Region>,
-    /// Those that have yet to be told.
+    /// The sources that have not yet been notified of their destruction.
     sources: Stopped,
     handle: SnapshotHandle,
 }
 
-/// How far an installation has come.
+/// The stage of an installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InstallStage {
-    /// Not even the creation of the peer is on record.
+    /// The peer's birth record is not durable yet.
     Creating,
-    /// That it begins is being recorded.
+    /// The `Installing` record is being persisted.
     Recording,
-    /// The shell replaces the data.
+    /// The shell is replacing the data.
     Replacing,
-    /// The shell could not start: it is asked again at the next tick.
+    /// The shell could not start. The request is retried at the next tick.
     Refused,
 }
 
-/// Peers outside the region that are remembered; a burst beyond it is not answered.
+/// Maximum number of remembered peers outside the region. Further ones get no replies.
 const NON_MEMBERS_MAX: usize = 64;
 
 impl<S: StateMachine> Replica<S> {
-    /// The peer.
+    /// Returns the local peer.
     pub fn peer(&self) -> Peer {
         self.peer
     }
 
-    /// Its region; `None` until it has the first snapshot.
+    /// Returns the region, or `None` until the first snapshot is installed.
     pub fn region(&self) -> Option<&Arc<Region>> {
         self.state.as_ref().map(|_| &self.region)
     }
 
-    /// Whether it leads, as far as others can know. Out of service it still does until it is
-    /// destroyed.
+    /// Returns whether this peer is the leader and is neither damaged nor stopped for a merge. A
+    /// peer that is being removed counts as leader until it is destroyed.
     pub fn is_leader(&self) -> bool {
         let is_out = self.life.is_damaged() || self.life.stopped().is_some();
         !is_out && self.raft.role() == Role::Leader
     }
 
-    /// Its term, vote and commit index.
+    /// Returns the term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         self.raft.hard_state()
     }
 
-    /// The membership that its Raft core counts by.
+    /// Returns the membership that the Raft core uses for quorums.
     pub fn configuration(&self) -> &Configuration {
         self.raft.configuration()
     }
@@ -203,12 +205,12 @@ impl<S: StateMachine> Replica<S> {
         &self.machine
     }
 
-    /// The leader this peer follows, by store.
+    /// Returns the current leader, including its store, if known.
     pub(crate) fn leader(&self) -> Option<Peer> {
         self.raft.leader().and_then(|id| self.find_peer(id))
     }
 
-    /// The epoch other peers are told.
+    /// Returns the epoch that this peer reports to other peers.
     pub(crate) fn epoch(&self) -> RegionEpoch {
         if self.state.is_some() {
             self.region.epoch

@@ -1,4 +1,4 @@
-//! What a replica sees of the run it takes part in.
+//! The context that a shard passes to its replicas during a run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,30 +14,31 @@ use crate::outcome::{Outcome, Refusal, WaiterId};
 use crate::region::StoreId;
 use crate::stall::StallDetector;
 
-/// One run of the shard: the time, the view, and the effects so far.
+/// One run of the shard: the time, the LSM reader and the effects collected so far.
 pub(crate) struct Run<'a, R> {
     pub(crate) now: Duration,
     pub(crate) config: &'a ShardConfig,
     pub(crate) reader: &'a dyn Reader,
     pub(crate) effects: Effects<R>,
-    /// Stores known to live. Belongs to the shard and is lent to the run.
+    /// The stores known to be alive. The shard moves this set into the run and takes it back
+    /// afterwards.
     pub(crate) fresh: BTreeSet<StoreId>,
-    /// Belongs to the shard and is lent to the run, too.
+    /// The stall detector, which the shard also moves into the run and takes back.
     pub(crate) stall: StallDetector,
-    /// Whom the run's token is for.
+    /// The peers to notify when this run's records are durable.
     pub(crate) awaiting: Vec<Awaiting>,
 }
 
-/// Somebody who waits for the durability of a run's records.
+/// A peer that is waiting for a run's records to become durable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Awaiting {
     pub(crate) group: GroupId,
-    /// Guards against a later life of the group.
+    /// The peer's id, so that a later peer of the group is not notified by mistake.
     pub(crate) peer: PeerId,
     pub(crate) what: Durable,
 }
 
-/// What is durable then.
+/// The record that a peer is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Durable {
     Birth,
@@ -120,7 +121,7 @@ impl<R> Default for Effects<R> {
     }
 }
 
-/// Busy, in the words of the answer.
+/// Returns a `Busy` refusal with the configured retry delay.
 pub(crate) fn busy(config: &ShardConfig, reason: crate::outcome::BusyReason) -> Refusal {
     Refusal::Busy {
         reason,

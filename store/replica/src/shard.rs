@@ -1,4 +1,4 @@
-//! Many groups, one owner.
+//! A shard: a set of groups owned by one thread.
 
 mod creation;
 mod hibernation;
@@ -34,7 +34,7 @@ use self::hibernation::Sleepers;
 pub use self::placing::recover_beside;
 pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
 
-/// Makes the state machine of a group when its peer begins to live here.
+/// Creates a group's state machine when its local peer is created or recovered.
 pub type Factory<S> = Box<dyn Fn(GroupId) -> S + Send>;
 
 /// All groups of one shard thread. Deterministic: the same events at the same times, over the same
@@ -44,30 +44,30 @@ pub struct Shard<S: StateMachine> {
     factory: Factory<S>,
     replicas: BTreeMap<GroupId, Replica<S>>,
     tombstones: BTreeMap<GroupId, Tombstone>,
-    /// Runs whose records are not known durable yet, oldest first.
+    /// Runs whose records are not yet known to be durable, oldest first.
     unpersisted: VecDeque<Unpersisted>,
     last_token: PersistToken,
-    /// Groups that something happened to in this run.
+    /// The groups that received an event in this run.
     touched: BTreeSet<GroupId>,
-    /// Children born here in splits, by parent. Some may be gone.
+    /// The local children of splits, by parent. Some may have been destroyed.
     children: BTreeMap<GroupId, BTreeSet<GroupId>>,
-    /// Children woken by a split that the last run applied.
+    /// The children activated by a split that the last run applied.
     newly_awake: BTreeSet<GroupId>,
     /// Tombstones whose parents have yet to apply the split.
     tombstones_awaiting_split: BTreeSet<GroupId>,
     sleepers: Sleepers,
-    /// Stores known to live ([`Event::StoreFresh`]).
+    /// The stores known to be alive ([`Event::StoreFresh`]).
     fresh: BTreeSet<StoreId>,
-    /// The priority that the shell has set. `config` has the one in force.
+    /// The priority set by the shell. `config` holds the effective one.
     wanted_priority: LeaderPriority,
     stall: StallDetector,
-    /// What the groups of the whole store hold.
+    /// The key ranges held by all groups of the store.
     range_owners: Arc<RangeOwners>,
-    /// Peers with an id from this one on are new ([`Event::NewPeersFrom`]).
+    /// The lowest peer id that is known to be new ([`Event::NewPeersFrom`]).
     new_peers_from: Option<PeerId>,
-    /// The clock of the last run.
+    /// The time of the last run.
     now: Duration,
-    /// After [`Event::Shutdown`] everything is refused.
+    /// Set by [`Event::Shutdown`], after which all requests are rejected.
     is_shut_down: bool,
 }
 
@@ -75,13 +75,13 @@ pub struct Shard<S: StateMachine> {
 struct Unpersisted {
     token: PersistToken,
     since: Duration,
-    /// A run that has only messages to send waits for no sync of its own.
+    /// Whether the run wrote records. A run that only sends messages needs no sync of its own.
     has_records: bool,
     awaiting: Vec<Awaiting>,
 }
 
 impl<S: StateMachine> Shard<S> {
-    /// A shard without groups.
+    /// Creates a shard without groups.
     pub fn new(config: ShardConfig, factory: Factory<S>) -> Shard<S> {
         Shard {
             wanted_priority: config.leader_priority,
@@ -110,8 +110,8 @@ impl<S: StateMachine> Shard<S> {
         self.config.observe_writes = is_on;
     }
 
-    /// Takes all events and says what is to be done. `now` is the monotonic clock, read by the
-    /// shell just before; it never goes back.
+    /// Processes all events in `inbox` and returns the effects to execute. `now` is the monotonic
+    /// time, read by the shell just before the call. It must never decrease.
     pub fn run_once(
         &mut self,
         inbox: &mut Vec<Event>,
@@ -140,7 +140,7 @@ impl<S: StateMachine> Shard<S> {
         self.finish(run)
     }
 
-    /// Every peer that something happened to is in a state that exists.
+    /// Checks, in debug builds, that every touched peer is in a consistent lifecycle state.
     fn check_lives(&self) {
         if cfg!(debug_assertions) {
             let touched = self.touched.iter();
@@ -149,24 +149,24 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// The peers that live here, by group.
+    /// Returns the shard's replicas with their group ids.
     pub fn replicas(&self) -> impl Iterator<Item = (GroupId, &Replica<S>)> {
         self.replicas
             .iter()
             .map(|(group, replica)| (*group, replica))
     }
 
-    /// The peer of a group that lives here, with all that belongs to it.
+    /// Returns the local replica of `group`.
     pub fn replica(&self, group: GroupId) -> Option<&Replica<S>> {
         self.replicas.get(&group)
     }
 
-    /// The groups that live here, ascending.
+    /// Returns the ids of the shard's groups, ascending.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.replicas.keys().copied()
     }
 
-    /// The peers that live here and the epochs they are at.
+    /// Returns the hash of the shard's peers and their epochs.
     pub fn presence(&self) -> Presence {
         let mut presence = Presence::default();
         for (group, replica) in &self.replicas {
@@ -175,7 +175,8 @@ impl<S: StateMachine> Shard<S> {
         presence
     }
 
-    /// Dead peers of which nothing is left but their tombstones, of groups above this one, ascending.
+    /// Returns the destroyed peers whose data is fully dropped, for the groups after `above`,
+    /// ascending.
     pub fn tombstones(&self, above: GroupId) -> impl Iterator<Item = (GroupId, PeerId)> {
         let above = (Bound::Excluded(above), Bound::Unbounded);
         let tombstones = self.tombstones.range(above);
@@ -183,7 +184,7 @@ impl<S: StateMachine> Shard<S> {
         closed.map(|(group, tombstone)| (*group, tombstone.record.peer.id))
     }
 
-    /// Groups whose peer here leads.
+    /// Returns the groups whose local peer is the leader.
     pub fn led_groups(&self) -> impl Iterator<Item = GroupId> {
         let led = self
             .replicas
@@ -192,30 +193,31 @@ impl<S: StateMachine> Shard<S> {
         led.map(|(group, _)| *group)
     }
 
-    /// The peer of a group that lives here.
+    /// Returns the local peer of `group`.
     pub fn peer(&self, group: GroupId) -> Option<Peer> {
         self.replicas.get(&group).map(Replica::peer)
     }
 
-    /// A picture of a group. It copies; not for hot paths.
+    /// Returns a copy of a group's status. Not for hot paths.
     pub fn status(&self, group: GroupId) -> Option<GroupStatus> {
         self.replicas
             .get(&group)
             .map(|replica| replica.status(self.now, &self.config))
     }
 
-    /// The state of a peer that lives here.
+    /// Returns the lifecycle state of a local peer.
     #[cfg(test)]
     pub(crate) fn life(&self, group: GroupId) -> &crate::replica::Life {
         self.replicas[&group].life()
     }
 
-    /// The state machine of a group that lives here.
+    /// Returns the state machine of a local group.
     pub fn machine(&self, group: GroupId) -> Option<&S> {
         self.replicas.get(&group).map(Replica::machine)
     }
 
-    /// Ends a run: what follows for each touched group, who dies, and what must become durable.
+    /// Ends a run: finishes each touched group, destroys removed peers and registers the records to
+    /// persist.
     fn finish(&mut self, mut run: Run<'_, S::Reply>) -> Effects<S::Reply> {
         let mut finished = BTreeSet::new();
         while let Some(group) = self.touched.pop_first() {
@@ -251,8 +253,8 @@ impl<S: StateMachine> Shard<S> {
 
     fn finish_group(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
         if !self.is_shut_down {
-            // Apply goes on in the run in which the last birth is known to be durable; several
-            // splits may follow each other.
+            // Apply resumes in the run in which the last birth record is known to be durable.
+            // Several splits may follow each other.
             self.prepare_split(group, run);
             loop {
                 let Some(replica) = self.replicas.get_mut(&group) else {
@@ -277,7 +279,7 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Destroys a peer that leaves, once nobody here needs its log any more.
+    /// Destroys a removed peer once no local group needs its log.
     fn destroy_removed(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return;
@@ -302,14 +304,14 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Before anybody can see what this run did, it is known who holds what from now on.
+    /// Updates range ownership before any effect of this run becomes visible.
     fn hold_regions(&self, run: &Run<'_, S::Reply>) {
         let changes = run.effects.region_changes.iter();
         let regions = changes.filter_map(RegionChange::region);
         self.range_owners
             .hold(regions.map(|region| (region.id, region.range())));
-        // A damaged peer never served what it found, or was born with; its destruction drops it all the
-        // same. Until then it must be nobody else's.
+        // A damaged peer never announced its recovered or initial region, but its destruction still
+        // drops that range. No other group may claim the range until then.
         for (group, ..) in &run.effects.damaged {
             if let Some(region) = self.replicas.get(group).and_then(Replica::region) {
                 self.range_owners.keep(*group, region.range());

@@ -1,4 +1,5 @@
-//! What a split makes of a region, as a pure function: asked at propose and again at apply.
+//! A pure function that validates a split and computes its parts. It is used at propose and again
+//! at apply.
 
 use bytes::Bytes;
 use tinykv_raft::{GroupId, PeerId};
@@ -6,21 +7,21 @@ use tinykv_raft::{GroupId, PeerId};
 use crate::outcome::SplitRefusal;
 use crate::region::{Peer, Region};
 
-/// Parts a split may cut off at once.
+/// Maximum number of children in one split.
 pub(crate) const CHILDREN_MAX: usize = 64;
 
-/// The ids of one child of a split; drawn by placement, never used before.
+/// The ids of one child of a split. Placement allocates them, and they were never used before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitIds {
     /// The child's group.
     pub region: GroupId,
-    /// Its peers, in the order of the parent's (which are sorted by id): the first one lives on
-    /// the store of the parent's first, with its role, and so on.
+    /// The child's peer ids, in the order of the parent's peers, which are sorted by id. Each new
+    /// peer has the store and the role of the corresponding parent peer.
     pub peers: Vec<PeerId>,
 }
 
-/// The region after the split (the left part, under its own id), and its children from left to
-/// right.
+/// Returns the region after the split (the left part, which keeps its id) and its children from
+/// left to right.
 pub(crate) fn parts_of(
     region: &Region,
     keys: &[Bytes],
@@ -87,7 +88,7 @@ fn check_ids(region: &Region, children: usize, ids: &[SplitIds]) -> Result<(), S
             return wrong("a child must get one peer id per peer of the region");
         }
         if ids.region == GroupId(0) || ids.peers.contains(&PeerId(0)) {
-            return wrong("0 is no id");
+            return wrong("ids must not be 0");
         }
         groups.push(ids.region);
         peers.extend(&ids.peers);
@@ -156,7 +157,7 @@ mod tests {
         assert_eq!((&first.start[..], &first.end[..]), (&b"f"[..], &b"m"[..]));
         assert_eq!((&last.start[..], &last.end[..]), (&b"m"[..], &b"y"[..]));
         assert_eq!((first.epoch, last.epoch), (epoch, epoch));
-        // Sorted by id, each where the parent's is, with its role.
+        // The peers are sorted by id, and each has the store and role of its parent peer.
         let expected = [
             Peer::learner(PeerId(11), StoreId(1)),
             Peer::voter(PeerId(12), StoreId(3)),

@@ -1,59 +1,62 @@
-//! Detects that a shard's disk hangs or crawls, and that it has recovered (A2).
+//! Detects when a shard's disk hangs or is very slow, and when it has recovered (A2).
 //!
-//! A leader writes an entry at the same time as its followers, so each entry compares its disk with theirs. The
-//! shard is *stalled* when the others commit entries far sooner than it makes them durable. If all disks are
-//! equally slow, no shard is stalled and the leaders stay where they are.
+//! A leader writes an entry at the same time as its followers, so each entry compares its disk with
+//! theirs. The shard is *stalled* when the followers commit entries far sooner than it persists
+//! them. If all disks are equally slow, no shard is stalled and no leader moves.
 //!
-//! A stalled shard has [`LeaderPriority::Last`](tinykv_raft::LeaderPriority), so it hands its leaderships over
-//! and declines new ones. It then has nothing to compare with, and judges its writes by the time that the
-//! others took when the stall began. If it has nothing to write, it writes a probe.
+//! A stalled shard has [`LeaderPriority::Last`](tinykv_raft::LeaderPriority), so it transfers its
+//! leaderships and declines new ones. It then has no followers to compare with, and measures its
+//! writes against their latency at the start of the stall. If it has nothing to write, it writes a
+//! probe.
 
 use std::time::Duration;
 
-/// A write is slow if it takes this many times as long as that of the others. Equal disks differ by a factor
-/// of up to two, because a write may just miss a sync.
+/// A write is slow if it takes this many times as long as the followers' writes. Equal disks differ
+/// by a factor of up to two, because a write may just miss a sync.
 const SLOW_FACTOR: u32 = 4;
 
-/// A quicker write is never slow.
+/// Minimum latency of a slow write.
 const SLOW_MIN: Duration = Duration::from_millis(50);
 
-/// One slow write that has not ended after this time is a stall.
+/// The time after which a single unfinished slow write counts as a stall.
 const HUNG_AFTER: Duration = Duration::from_secs(1);
 
-/// The same without a comparison: for a shard that leads nothing, or when no disk answers.
+/// The time after which an unfinished write counts as a stall without a comparison: when the shard
+/// leads no group, or when no disk responds.
 const HUNG_ALONE_AFTER: Duration = Duration::from_secs(10);
 
-/// Shorter slow writes are a stall when they are the majority for this time.
+/// Shorter slow writes count as a stall when they are the majority over this period.
 const CRAWL_WINDOW: Duration = Duration::from_secs(2);
 
-/// A stall ends when less than a quarter of the writes are slow for this time.
+/// A stall ends when less than a quarter of the writes are slow over this period.
 const RECOVERY_WINDOW: Duration = Duration::from_secs(5);
 
-/// Writes that end within this time count once: one sync serves many groups.
+/// Writes that finish within this interval count as one sample, because one sync serves many
+/// groups.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A window lasts until it has this many writes.
+/// Minimum number of samples in a window.
 const SAMPLES_MIN: u32 = 3;
 
 /// Time without a write after which a stalled shard writes a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The times that one entry took, from its proposal.
+/// The latencies of one entry, measured from its proposal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteTimes {
-    /// Until it was durable here, or until now if it is not yet.
+    /// The time until the entry was durable locally, or the time so far if it is not yet durable.
     pub(crate) own: Duration,
-    /// Until it was committed.
+    /// The time until the entry was committed.
     pub(crate) others: Duration,
 }
 
-/// See the module.
+/// Tracks a shard's write latencies and its stall state.
 #[derive(Debug, Default)]
 pub(crate) struct StallDetector {
     stall: Option<Stall>,
     /// `None` while there is no stall and no recent write was slow.
     window: Option<Window>,
-    /// When the last write was counted.
+    /// The time of the last sample.
     sampled_at: Duration,
 }
 
@@ -64,7 +67,7 @@ struct Stall {
     slow_from: Duration,
 }
 
-/// Counts the writes since a moment.
+/// Counts of slow and total writes since a start time.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     since: Duration,
@@ -79,12 +82,12 @@ impl WriteTimes {
 }
 
 impl StallDetector {
-    /// Returns when the present stall began.
+    /// Returns the start time of the current stall, if any.
     pub(crate) fn stalled_since(&self) -> Option<Duration> {
         self.stall.map(|stall| stall.since)
     }
 
-    /// An entry that this shard proposed has become durable here.
+    /// Records that an entry proposed by this shard has become durable locally.
     pub(crate) fn on_leader_write(&mut self, times: WriteTimes, now: Duration) {
         let is_slow = times.own >= times.slow_from();
         if self.stall.is_none()
@@ -96,19 +99,19 @@ impl StallDetector {
         }
     }
 
-    /// An entry that this shard proposed is committed, and still not durable here.
+    /// Records that an entry proposed by this shard is still not durable locally.
     pub(crate) fn on_leader_waiting(&mut self, times: WriteTimes, now: Duration) {
         if times.own >= times.slow_from().max(HUNG_AFTER) {
             self.begin(times.slow_from(), now);
         }
     }
 
-    /// The disk does not answer, and there is nothing to compare it with.
+    /// Starts a stall for an unresponsive disk, without a comparison to other disks.
     pub(crate) fn on_hang(&mut self, now: Duration) {
         self.begin(HUNG_AFTER, now);
     }
 
-    /// Any records of this shard have become durable after `latency`.
+    /// Records that a write of this shard became durable after `latency`.
     pub(crate) fn on_persisted(&mut self, latency: Duration, now: Duration) {
         if let Some(stall) = self.stall
             && let Some(window) = self.count(latency >= stall.slow_from, RECOVERY_WINDOW, now)
@@ -118,7 +121,7 @@ impl StallDetector {
         }
     }
 
-    /// Takes the age of the oldest write under way. Returns whether the shard has to write a probe.
+    /// Checks the age of the oldest write in flight. Returns whether the shard must write a probe.
     pub(crate) fn on_tick(&mut self, waiting_for: Option<Duration>, now: Duration) -> bool {
         let Some(age) = waiting_for else {
             return self.stall.is_some() && now >= self.sampled_at + PROBE_INTERVAL;

@@ -1,31 +1,34 @@
-//! Which other stores are alive: one heartbeat a pair of stores instead of one a group.
+//! Tracks which other stores are alive, with one heartbeat per pair of stores instead of one per
+//! group.
 //!
-//! Groups that sleep are silent, so their peers cannot tell a sleeping leader from a dead one.
-//! Their stores can: as long as two stores share a sleeping group (or one that would like to
-//! sleep), they exchange calls and answers. One `StoreLiveness` a process; pure, driven by its shell:
+//! Hibernating groups send no messages, so their peers cannot distinguish a hibernating leader from
+//! a dead one. Their stores can: two stores exchange heartbeat requests and replies while they
+//! share a group that hibernates or is about to. Each process has one `StoreLiveness`. It does no
+//! I/O, and the shell drives it:
 //!
-//! 1. [`StoreLiveness::need`] with what each run says in [`crate::Effects::watched_stores`];
-//! 2. [`StoreLiveness::on_heartbeat`] with each [`Heartbeat`] that arrives;
-//! 3. [`StoreLiveness::poll`] after each of these and every tick: it says which heartbeats to send,
-//!    and what to post to all shards ([`crate::Event::StoreFresh`], [`crate::Event::StoreLost`]).
+//! 1. Call [`StoreLiveness::need`] with each run's [`crate::Effects::watched_stores`].
+//! 2. Call [`StoreLiveness::on_heartbeat`] with each incoming [`Heartbeat`].
+//! 3. Call [`StoreLiveness::poll`] after each of these and at every tick. It returns the heartbeats
+//!    to send and the events to post to all shards ([`crate::Event::StoreFresh`],
+//!    [`crate::Event::StoreLost`]).
 //!
-//! A store is lost when it is silent for too long, or when it has started again. A group sleeps only
-//! while the stores that matter to it are fresh, so what is lost here wakes exactly those groups.
-//! Nothing that is safe rests on any of this.
+//! A store is lost when it is silent for too long or has restarted. A group hibernates only while
+//! the stores it depends on are fresh, so a lost store wakes exactly those groups. No safety
+//! property depends on this module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::region::StoreId;
 
-/// How patient a store is with others.
+/// Heartbeat intervals and timeouts between stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
-    /// Time between two calls to a store from which nothing else is heard. Default 400 ms.
+    /// Interval between heartbeat requests to a store that is otherwise silent. Default 400 ms.
     pub call_every: Duration,
     /// Silence after which a store is lost. Default 1,200 ms.
     pub lost_after: Duration,
-    /// The same for a store to which the connection broke. Default 300 ms.
+    /// Silence after which a store is lost once its connection has broken. Default 300 ms.
     pub lost_after_break: Duration,
 }
 
@@ -39,56 +42,56 @@ impl Default for LivenessConfig {
     }
 }
 
-/// What a store says to another. May be lost; a later one outdates it.
+/// A heartbeat between two stores. It may be lost, and a later one supersedes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which start of the sending store this is; rises with each.
+    /// The sender's boot number, which increases with each start.
     pub boot: u64,
-    /// Rises with each heartbeat within a boot.
+    /// A sequence number that increases with each heartbeat within a boot.
     pub seq: u64,
-    /// Whether it is a call, which is answered at once.
+    /// Whether this is a request, which the receiver answers immediately.
     pub is_call: bool,
 }
 
-/// What a shell has to do now.
+/// The work that a poll produces for the shell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LivenessChanges {
-    /// To be sent.
+    /// Heartbeats to send, with their destinations.
     pub heartbeats: Vec<(StoreId, Heartbeat)>,
-    /// To be posted to all shards first ([`crate::Event::StoreLost`]).
+    /// Stores to report to all shards first, as [`crate::Event::StoreLost`].
     pub lost: Vec<StoreId>,
-    /// To be posted to all shards then ([`crate::Event::StoreFresh`]).
+    /// Stores to report to all shards afterwards, as [`crate::Event::StoreFresh`].
     pub fresh: Vec<StoreId>,
 }
 
-/// See the module.
+/// The liveness state of all watched stores. The module documentation describes how to drive it.
 #[derive(Debug)]
 pub struct StoreLiveness {
     boot: u64,
     config: LivenessConfig,
     seq: u64,
-    /// What each shard needs.
+    /// The stores that each shard watches.
     needs: BTreeMap<usize, BTreeSet<StoreId>>,
     stores: BTreeMap<StoreId, OtherStore>,
     polled_at: Option<Duration>,
     news: LivenessChanges,
 }
 
-/// A store that some shard needs.
+/// A store that at least one shard watches.
 #[derive(Debug)]
 struct OtherStore {
-    /// Its last heartbeat: boot and seq.
+    /// The `boot` and `seq` of the store's last heartbeat.
     last: Option<(u64, u64)>,
-    /// Whether the shards were told that it lives.
+    /// Whether the store was reported to the shards as alive.
     is_fresh: bool,
-    /// It is lost if nothing is heard until then.
+    /// The time at which the store is lost unless a heartbeat arrives.
     deadline: Duration,
-    /// When it is to be called.
+    /// The time of the next heartbeat request to the store.
     call_at: Duration,
 }
 
 impl StoreLiveness {
-    /// `boot` is larger at every start of this store.
+    /// Creates a tracker. `boot` must increase with every start of this store.
     pub fn new(boot: u64, config: LivenessConfig) -> StoreLiveness {
         StoreLiveness {
             boot,
@@ -101,7 +104,7 @@ impl StoreLiveness {
         }
     }
 
-    /// What a shard needs from now on, instead of what it needed before.
+    /// Replaces the set of stores that `shard` watches.
     pub fn need(&mut self, shard: usize, stores: impl IntoIterator<Item = StoreId>, now: Duration) {
         self.needs.insert(shard, stores.into_iter().collect());
         let needed: BTreeSet<StoreId> = self.needs.values().flatten().copied().collect();
@@ -110,7 +113,7 @@ impl StoreLiveness {
             .extract_if(.., |store, _| !needed.contains(store))
         {
             if gone.is_fresh {
-                // Nobody watches it any more.
+                // No shard watches the store, so its freshness would go stale.
                 self.news.lost.push(store);
             }
         }
@@ -124,7 +127,7 @@ impl StoreLiveness {
         }
     }
 
-    /// A heartbeat of another store has arrived.
+    /// Handles a heartbeat from another store.
     pub fn on_heartbeat(&mut self, from: StoreId, heartbeat: Heartbeat, now: Duration) {
         if heartbeat.is_call {
             let answer = self.heartbeat(false);
@@ -139,7 +142,7 @@ impl StoreLiveness {
         }
         store.last = Some(heard);
         store.deadline = now + self.config.lost_after;
-        // Whoever calls is told and tells; nobody has to call back.
+        // One request and its reply inform both sides, so postpone this store's own request.
         store.call_at = now + self.config.call_every;
         let is_restarted = before.is_some_and(|(boot, _)| boot < heartbeat.boot);
         if is_restarted && store.is_fresh {
@@ -152,7 +155,8 @@ impl StoreLiveness {
         }
     }
 
-    /// The transport lost its connection to a store: it is called at once, and given less time.
+    /// Handles a broken connection to `store` by scheduling an immediate heartbeat request and
+    /// shortening its timeout.
     pub fn on_unreachable(&mut self, store: StoreId, now: Duration) {
         if let Some(store) = self.stores.get_mut(&store) {
             store.deadline = store.deadline.min(now + self.config.lost_after_break);
@@ -160,13 +164,13 @@ impl StoreLiveness {
         }
     }
 
-    /// Everything that is to be done now. To be called every 100 ms at least.
+    /// Returns the pending heartbeats and liveness changes. Must be called at least every 100 ms.
     pub fn poll(&mut self, now: Duration) -> LivenessChanges {
         let since = self
             .polled_at
             .map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.polled_at = Some(now);
-        // Whoever stood still himself has heard nobody: that says nothing about the others.
+        // If this process was paused, the silence is no evidence that the other stores failed.
         let is_own_pause = since >= self.config.call_every;
         let mut calls = Vec::new();
         for (id, store) in &mut self.stores {

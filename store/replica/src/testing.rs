@@ -1,4 +1,4 @@
-//! The smallest state machine worth replicating, for tests: `key=value` sets a key and answers what it had.
+//! A minimal state machine for tests: `key=value` sets a key and returns its previous value.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     RegionState, StateMachine,
 };
 
-/// Keeps nothing in memory. Regions are never merged at the key `stays`.
+/// A key-value map with no in-memory state. Regions are never merged at the key `stays`.
 #[derive(Debug)]
 pub struct Map;
 
@@ -79,7 +79,7 @@ impl StateMachine for Map {
     }
 }
 
-/// Where a key lies in the engine.
+/// Returns the engine key for a user key.
 pub fn engine_key(key: &[u8]) -> Bytes {
     Bytes::from([b"r", key].concat())
 }

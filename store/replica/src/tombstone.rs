@@ -1,4 +1,4 @@
-//! Tombstones: a late message never creates a removed peer again.
+//! Tombstones, which prevent a late message from recreating a removed peer.
 
 use std::sync::Arc;
 
@@ -11,29 +11,29 @@ use crate::machine::StateMachine;
 use crate::record::TombstoneRecord;
 use crate::run::Run;
 
-/// A removed peer. Kept until placement says that no peer knows it as a member any more.
+/// A removed peer. It is kept until placement reports that no peer still lists it as a member.
 #[derive(Debug)]
 pub(crate) struct Tombstone {
     pub(crate) record: TombstoneRecord,
     pub(crate) stage: Stage,
 }
 
-/// How far the destruction of the peer's data has come.
+/// The stage of dropping the peer's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Found by a restart: the parent here has not applied the split again in which the dead peer
-    /// was born. Its keys are the parent's until then.
+    /// Found at restart: the local parent has not yet reapplied the split that created the
+    /// destroyed peer. Until then, the keys belong to the parent.
     AwaitingSplit,
     /// The tombstone is being made durable.
     Recording,
-    /// The shell drops the data.
+    /// The shell is dropping the data.
     Dropping,
-    /// Nothing is left; a younger peer of the group may be born.
+    /// The data is gone, and a newer peer of the group may be created.
     Closed,
 }
 
 impl Tombstone {
-    /// A tombstone that is being recorded in this run.
+    /// Creates a tombstone that is being recorded in this run.
     pub(crate) fn recording(record: TombstoneRecord) -> Tombstone {
         Tombstone {
             record,
@@ -41,7 +41,7 @@ impl Tombstone {
         }
     }
 
-    /// A tombstone that a restart found.
+    /// Creates a tombstone found at restart, and resumes dropping its data if needed.
     pub(crate) fn recovered<S: StateMachine>(
         group: GroupId,
         record: TombstoneRecord,
@@ -59,7 +59,7 @@ impl Tombstone {
         tombstone
     }
 
-    /// The tombstone is durable: the data may go.
+    /// Starts dropping the data once the tombstone is durable.
     pub(crate) fn on_recorded<S: StateMachine>(
         &mut self,
         group: GroupId,
@@ -70,7 +70,7 @@ impl Tombstone {
         }
         self.stage = Stage::Dropping;
         let region = self.record.leftover.clone().map(Arc::new);
-        // What is another region's now stays.
+        // Keep data that a merge has given to another region.
         let is_own = self.record.merged_into.is_none() || planted(Mutant::MergedDataDropped);
         let own = region.iter().filter(|_| is_own);
         let drop = own.flat_map(|region| S::ranges(region));
@@ -82,7 +82,7 @@ impl Tombstone {
         });
     }
 
-    /// The data is gone: the range may be used again, and the record says so.
+    /// Closes the tombstone and logs that the data is gone, so that the range may be reused.
     pub(crate) fn on_dropped<R>(&mut self, group: GroupId, run: &mut Run<'_, R>) {
         if self.stage != Stage::Dropping {
             return;

@@ -1,4 +1,4 @@
-//! What becomes of two regions, and what is remembered of it.
+//! Tests of merge results and of the merge history.
 
 use bytes::Bytes;
 use tinykv_raft::{LogIndex, PeerId, Term};
@@ -66,7 +66,7 @@ fn who_does_not_fit_is_told_why() {
     assert_eq!(check(&left, &left), Err(MergeRefusal::SameRegion));
     let far = state(3, "n", "", 1);
     assert_eq!(check(&left, &far), Err(MergeRefusal::NotNeighbours));
-    // The end of the space is not its beginning.
+    // The key space does not wrap around.
     let (first, last) = (state(4, "", "a", 1), state(5, "z", "", 1));
     assert_eq!(check(&first, &last), Err(MergeRefusal::NotNeighbours));
     let (one, other) = (state(6, "", "stays", 1), state(7, "stays", "", 1));
@@ -106,7 +106,7 @@ fn a_state_beyond_the_named_epoch_tells_which_it_was() {
     assert_eq!(status(&other), MergeStatus::Declined);
     other.region.epoch.version += 3;
     assert_eq!(status(&other), MergeStatus::Declined);
-    // Behind in one respect it cannot have been there, whatever the other says.
+    // A target that is behind in one component has not reached the epoch, whatever the other is.
     other.region.epoch.conf_ver = 2;
     assert_eq!(status(&other), MergeStatus::Open);
 }
@@ -134,7 +134,7 @@ fn a_merge_target_answers_for_whom_it_has_absorbed() {
     );
 }
 
-/// What cannot be known any more is never answered for certain.
+/// A forgotten merge is never reported with a definite status.
 #[test]
 fn memory_is_bounded_and_knows_its_bounds() {
     let mut target = state(1, "", "b", 10);
@@ -142,7 +142,7 @@ fn memory_is_bounded_and_knows_its_bounds() {
     for id in 100..100 + 2 * ABSORBED_MAX as u64 {
         versions.push((id, target.region.epoch));
         let mut source = state(id, "b", "c", 1);
-        // It comes with one that it had absorbed itself, and with one that all know.
+        // The source brings one group that only it absorbed, and one that all sources list.
         source.merges.remember(Absorbed {
             group: GroupId(1_000 + id),
             version: 1,
@@ -163,7 +163,7 @@ fn memory_is_bounded_and_knows_its_bounds() {
         assert_eq!(groups.len(), target.merges.absorbed.len(), "each once");
     }
     for (id, epoch) in versions {
-        // Whoever was absorbed is never called declined; whoever was not is, while it is certain.
+        // An absorbed group is never reported as declined. Other groups are, while that is certain.
         assert_ne!(
             status(&target, GroupId(id), epoch),
             MergeStatus::Declined,

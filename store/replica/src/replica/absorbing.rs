@@ -1,5 +1,6 @@
-//! A merge as its target sees it: committed, waiting for the source here, one region; and the other
-//! way to the same end, a snapshot of what came of it. The reasoning stands in `shard/merging.rs`.
+//! The target's side of a merge: commit, wait for the local source to stop, then absorb it. A
+//! lagging target reaches the same result through a snapshot of the merged region.
+//! `shard/merging.rs` explains the protocol.
 
 use std::collections::BTreeSet;
 
@@ -18,25 +19,25 @@ use crate::record::TombstoneRecord;
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
 
-/// Ticks after which a source is told again to stop.
+/// Ticks between repeated requests for a source to stop.
 const REMIND_TICKS: u32 = 10;
 
-/// Ticks after which a flush is asked for again.
+/// Ticks between repeated flush requests.
 const FLUSH_TICKS: u32 = 40;
 
-/// A committed merge that is valid here and waits for the source's peer.
+/// A committed, valid merge that is waiting for the source's local peer.
 #[derive(Debug)]
 pub(super) struct Absorbing {
     entry: EntryId,
     source: Box<RegionState>,
-    /// The source's peer here; none on a store whose peer was removed and will never serve.
+    /// The source's local peer. `None` on a store whose peer was removed and will never serve.
     peer: Option<PeerId>,
-    /// Whether the source has stopped here, with all of its log applied.
+    /// Whether the local source has applied its whole log and stopped.
     is_ready: bool,
     ticks: u32,
 }
 
-/// A received snapshot whose region has absorbed others that still live here.
+/// A received snapshot whose region has absorbed regions that still have local peers.
 #[derive(Debug)]
 pub(super) struct Arriving {
     received: ReceivedSnapshot,
@@ -44,11 +45,11 @@ pub(super) struct Arriving {
     stopped: Stopped,
 }
 
-/// Sources that die with an installation, and what is recorded of them.
+/// The sources that an installation destroys, with their tombstones.
 pub(crate) type Stopped = Vec<(GroupId, TombstoneRecord)>;
 
 impl<S: StateMachine> Replica<S> {
-    /// A frozen region of this store asks.
+    /// Handles a request from a frozen region on this store.
     pub(crate) fn on_merge_request(
         &mut self,
         source: GroupId,
@@ -89,7 +90,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A follower says something about a merge.
+    /// Handles a merge message from a follower. Only the leader acts on it.
     pub(super) fn on_merge_word(&mut self, word: MergeWord, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
             return;
@@ -105,7 +106,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// As the target's leader. What is not proposed now is asked for again.
+    /// Proposes the requested commit or decline, as the target's leader. The source repeats a
+    /// request that is not proposed.
     fn decide(
         &mut self,
         source: GroupId,
@@ -145,7 +147,8 @@ impl<S: StateMachine> Replica<S> {
         merge::check::<S>(&source.region, &self.region).map_err(Refusal::Merge)
     }
 
-    /// A committed merge: refused, or parked until the source has stopped here, or carried out.
+    /// Applies a committed merge: rejects it, parks it until the local source has stopped, or
+    /// executes it.
     pub(super) fn apply_commit_merge(
         &mut self,
         entry: EntryId,
@@ -193,7 +196,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether apply stands before a merge whose source has yet to stop.
+    /// Returns whether apply is blocked on a merge whose source has not stopped yet.
     pub(super) fn awaits_source(&self) -> bool {
         let absorbing = self.merging.absorbing.as_ref();
         absorbing.is_some_and(|it| !it.is_ready)
@@ -209,12 +212,13 @@ impl<S: StateMachine> Replica<S> {
         let state = state.ok_or_else(|| ReadError("a merge before the first state".to_owned()))?;
         let merged = merge::merged::<S>(&state, &source);
         let from = source.region.id;
-        // In the batch of the target's new state: whoever restarts finds both, or neither.
+        // Write this in the batch of the target's new state, so that a restart finds both or
+        // neither.
         let remains = merge::remains(&source).encode();
         run.effects.apply.put(S::state_key(from), remains);
         self.change_state(merged, run);
         self.restore(run);
-        // Until it is flushed the source's log is needed to do it again.
+        // Until the merge is flushed, replaying it needs the source's log.
         self.owe_children(entry.index);
         self.merging.absorbed.push((entry.index, from));
         run.effects.flush = true;
@@ -240,7 +244,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(mut absorbing) = self.merging.absorbing.take() {
             absorbing.ticks += 1;
             let is_due = absorbing.ticks.is_multiple_of(REMIND_TICKS);
-            // A source that has stopped for a snapshot would go on if it were asked now.
+            // A stop request would resume a source that has stopped for a snapshot.
             let awaits_snapshot = self.merging.arriving.is_some() || self.offered.is_some();
             if is_due && !absorbing.is_ready && !awaits_snapshot {
                 self.ask_to_stop(&absorbing, run);
@@ -257,14 +261,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// This peer will not carry out what it waits for.
+    /// Abandons the pending merge and notifies its source.
     pub(super) fn forget_absorbing(&mut self, run: &mut Run<'_, S::Reply>) {
         if let Some(absorbing) = self.merging.absorbing.take() {
             self.say(absorbing.source.region.id, LocalBody::TargetGone, run);
         }
     }
 
-    /// What is flushed will never be done again: its sources may be destroyed.
+    /// Destroys the sources of flushed merges, which will never be replayed.
     pub(super) fn destroy_absorbed(&mut self, run: &mut Run<'_, S::Reply>) {
         let flushed = self.log.flushed;
         let over = self.merging.absorbed.extract_if(.., |it| it.0 <= flushed);
@@ -274,7 +278,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A source answers.
+    /// Handles a source's reply to a request to stop.
     pub(crate) fn on_source_stopped(
         &mut self,
         source: GroupId,
@@ -288,7 +292,7 @@ impl<S: StateMachine> Replica<S> {
                 let absorbing = self.merging.absorbing.as_mut();
                 if let Some(absorbing) = absorbing.filter(|it| it.source.region.id == source) {
                     absorbing.is_ready = true;
-                    // The log was faster than the snapshot.
+                    // The log caught up before the snapshot, which is therefore not needed.
                     self.forget_arrival(run);
                 }
             }
@@ -303,7 +307,7 @@ impl<S: StateMachine> Replica<S> {
             (SourceStopped::Never(why), None) => {
                 let is_awaited = |it: &Absorbing| it.source.region.id == source && !it.is_ready;
                 if self.merging.absorbing.as_ref().is_some_and(is_awaited) {
-                    let error = format!("group {source}, which it absorbs, cannot yield: {why}");
+                    let error = format!("cannot absorb merge source group {source}: {why}");
                     self.on_damage(ReadError(error), run);
                 }
             }
@@ -311,7 +315,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Keeps a snapshot until the regions that its region has absorbed have stopped here.
+    /// Holds a snapshot until the local peers of the regions it has absorbed have stopped.
     pub(crate) fn await_sources(
         &mut self,
         received: ReceivedSnapshot,
@@ -328,7 +332,7 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// The snapshot for which all have stopped by now.
+    /// Takes the held snapshot once all its sources have stopped.
     pub(crate) fn take_arrival(&mut self) -> Option<(ReceivedSnapshot, Stopped)> {
         let is_complete = |it: &mut Arriving| it.waiting.is_empty();
         let arriving = self.merging.arriving.take_if(is_complete)?;
@@ -341,7 +345,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The snapshot is not to be installed: those that have stopped, or are about to, go on.
+    /// Discards the held snapshot and resumes its stopped or stopping sources. Returns the
+    /// snapshot's sender.
     pub(super) fn forget_arrival(&mut self, run: &mut Run<'_, S::Reply>) -> Option<PeerId> {
         let arriving = self.merging.arriving.take()?;
         run.effects.snapshot_discards.push(arriving.received.handle);

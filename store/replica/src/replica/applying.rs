@@ -1,7 +1,7 @@
-//! Committed entries become data, in the order of the log.
+//! Applies committed entries in log order.
 //!
-//! An entry's writes, the region's state and the applied index go into one batch. Nothing here
-//! depends on the clock, on who leads, or on whether somebody waits.
+//! An entry's writes, the region's state and the applied index go into one batch. The result never
+//! depends on the clock, on leadership or on the presence of a waiter.
 
 use bytes::Bytes;
 use tinykv_lsm::OriginId;
@@ -16,21 +16,23 @@ use crate::outcome::{Answer, Outcome, Refusal};
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
 
-/// Proposals whose keys are read ahead for each one that had to wait for the disk, and for all of them together.
-/// Reading ahead looks every key up twice, which is not worth it for a rare miss, such as the mistake of a filter.
+/// The number of proposals to prefetch after each cache miss, and the cap on their total.
+/// Prefetching looks up every key twice, which does not pay off for a rare miss such as a filter's
+/// false positive.
 const PREFETCHES_FOR_A_MISS: u32 = 32;
 const PREFETCHES_MAX: u32 = 1024;
 
-/// What became of one entry.
+/// The result of trying to apply one entry.
 pub(super) enum Progress<R> {
-    /// Applied (which may mean: refused, by every replica alike).
+    /// The entry was applied. This includes a rejection, which is identical on every replica.
     Done(Result<Option<Answer<R>>, Refusal>),
-    /// Values have to be read, or children to be born, first.
+    /// The entry must wait for values from disk, for children to be created or for a merge source
+    /// to stop.
     Parked,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Applies what is committed, as far as memory allows.
+    /// Applies committed entries until one has to wait.
     pub(super) fn apply_committed(&mut self, run: &mut Run<'_, S::Reply>) {
         let before = self.applied;
         let mut damage = None;
@@ -76,7 +78,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Puts the region's state (if it changed) and the applied index behind the data.
+    /// Adds the region's state, if it changed, and the applied index to the batch after the data.
     pub(super) fn write_applied(&mut self, run: &mut Run<'_, S::Reply>) {
         if std::mem::take(&mut self.is_state_dirty) {
             let state = self
@@ -92,7 +94,7 @@ impl<S: StateMachine> Replica<S> {
             .applied(OriginId(self.group.0), self.applied.index.0);
     }
 
-    /// The region changed by an applied entry.
+    /// Sets the region state that an applied entry produced, and announces it.
     pub(super) fn change_state(&mut self, state: RegionState, run: &mut Run<'_, S::Reply>) {
         self.is_state_dirty = true;
         let state = self.set_state(state);
@@ -123,7 +125,7 @@ impl<S: StateMachine> Replica<S> {
             Payload::Command(encoded) => encoded,
         };
         // An entry of an unknown kind was written by a newer version. Skipping it would make this
-        // replica differ from others, so it has to stop here.
+        // replica diverge, so the replica must stop.
         let decoded = decode_entry(encoded).map_err(|error| ReadError(error.to_string()))?;
         let ends_freeze = |decoded: &Decoded| {
             let Decoded::Admin { command, .. } = decoded else {
@@ -169,8 +171,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(Progress::Done(outcome.map(Some)))
     }
 
-    /// The shell takes its snapshot when this run is written, so the next entry waits for the next
-    /// run: a tick at the latest.
+    /// Requests a checksum and pauses apply until the next run, at the next tick at the latest. The
+    /// shell takes its snapshot after writing this run's batch.
     fn begin_check(&mut self, entry: EntryId, id: u64, run: &mut Run<'_, S::Reply>) {
         let state = self.state.as_ref().expect("entries are applied to a state");
         self.is_being_checked = true;

@@ -1,8 +1,8 @@
-//! How a region goes on when a majority of its voters is lost for good.
+//! Recovers a region that has permanently lost a majority of its voters.
 //!
-//! Nobody can commit a change of membership then, so an operator does: entries like those that a
-//! leader would have proposed are written to the log of one peer, as committed. It applies them as any
-//! others, by which the epoch rises and the lost peers are members no more.
+//! Such a group cannot commit a membership change, so an operator forces one. The entries that a
+//! leader would have proposed are written to one peer's log as committed. The peer applies them
+//! like any others, which increases the epoch and removes the lost peers.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +14,12 @@ use crate::command::{MembershipContext, PeerChange};
 use crate::outcome::MembershipRefusal;
 use crate::region::Region;
 
-/// The entries behind `last` by which a region keeps these peers alone; none if it has no others.
-/// `term` is newer than any that one of them has seen. If no voter is among them, learners become
-/// voters.
+/// Returns the entries to append after `last` so that only `survivors` remain in the region. The
+/// result is empty if no change is needed. `term` must be newer than any term that a survivor has
+/// seen. If no survivor is a voter, the learners are promoted.
 ///
 /// # Errors
-/// None of them is a member.
+/// Fails if no survivor is a member of the region.
 pub fn continue_without(
     region: &Region,
     survivors: &BTreeSet<PeerId>,

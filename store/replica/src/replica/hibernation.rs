@@ -1,4 +1,5 @@
-//! When a group hibernates, and what wakes it. Why this is never unsafe stands in the crate's essay.
+//! The conditions under which a group hibernates and wakes. The crate documentation explains why
+//! this is safe.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,37 +12,37 @@ use crate::machine::StateMachine;
 use crate::region::{Peer, StoreId};
 use crate::run::Run;
 
-/// Ticks between two questions of a leader. Coprime to the ticks between two checks of its quorum,
-/// which reset what it knows about the activity of its peers.
+/// Ticks between a leader's hibernation proposals. Coprime to the check-quorum interval, because
+/// each check resets the peers' activity flags.
 const ASK_TICKS: u32 = 7;
 
-/// Ticks for which a follower that was asked watches its leader's store, at least.
+/// Minimum ticks for which a follower watches its leader's store after a hibernation proposal.
 const WATCH_TICKS: u32 = 10 * ASK_TICKS;
 
-/// How near a peer is to sleep.
+/// A peer's progress towards hibernation.
 #[derive(Debug, Default)]
 pub(super) struct IdleState {
-    /// Ticks in which nothing was asked and nothing changed.
+    /// Consecutive ticks without a request or a change.
     idle_ticks: u32,
-    /// Something was asked since the last tick.
+    /// Whether a request arrived since the last tick.
     is_used: bool,
-    /// The end of the log at the last tick.
+    /// The last log index at the previous tick.
     last: LogIndex,
-    /// As the leader: who agreed to the last question.
+    /// On a leader, the peers that agreed to the last hibernation proposal.
     agreed: BTreeSet<PeerId>,
-    /// As a follower: ticks for which it goes on watching the leader's store.
+    /// On a follower, the remaining ticks for which it watches the leader's store.
     watch_ticks: u32,
-    /// Whether it slept when the last run ended.
+    /// Whether the peer was hibernating at the end of the last run.
     slept: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Whether it needs no ticks.
+    /// Returns whether the peer is hibernating and needs no ticks.
     pub(crate) fn is_hibernating(&self) -> bool {
         self.raft.is_hibernating() && self.is_at_rest()
     }
 
-    /// Nothing is under way that the core does not know of.
+    /// Returns whether the driver has no work in progress outside the Raft core.
     fn is_at_rest(&self) -> bool {
         let is_in_service = self.life.may_sleep()
             && !self.owes_children()
@@ -62,7 +63,8 @@ impl<S: StateMachine> Replica<S> {
         is_in_service && is_nothing_moved && is_nothing_applied && self.requests.len() == 0
     }
 
-    /// The stores that must be fresh for this peer to sleep, if it sleeps or would like to.
+    /// Returns the stores that must be fresh for this peer to hibernate, if it is hibernating or
+    /// about to.
     pub(crate) fn stores_watched(&self, limit: Option<u32>) -> BTreeSet<StoreId> {
         let is_ending = self.life.is_damaged() || self.life.is_removing();
         let Some(limit) = limit.filter(|_| !is_ending) else {
@@ -86,7 +88,8 @@ impl<S: StateMachine> Replica<S> {
         peers.filter(move |peer| peer.id != own)
     }
 
-    /// A tick has passed: a leader that has had nothing to do for long asks the others.
+    /// Counts an idle tick. A leader that has been idle long enough proposes hibernation to the
+    /// other peers.
     pub(super) fn maybe_hibernate(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some(limit) = run.config.hibernate_after_ticks else {
             return;
@@ -162,13 +165,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether a follower is where its leader is, and has as little to do.
+    /// Returns whether this follower is idle and has the leader's term and last index.
     fn agrees(&self, leader: Peer, term: Term, last: LogIndex, run: &Run<'_, S::Reply>) -> bool {
         run.config.hibernate_after_ticks.is_some()
             && self.raft.role() == Role::Follower
             && (self.raft.term(), self.raft.leader()) == (term, Some(leader.id))
             && self.raft.last().index == last
-            // It must be known whose loss is to wake this peer.
+            // The leader's store must be known, because its loss has to wake this peer.
             && self.leader().is_some_and(|it| it.store == leader.store)
             && self.is_at_rest()
             && self.raft.may_hibernate()
@@ -190,20 +193,21 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A client wants something. A leader wakes by what it does for it; a hibernating follower does not
-    /// know whether its leader still leads.
+    /// Records a client request. A leader wakes by handling the request. A hibernating follower
+    /// wakes explicitly, because it does not know whether its leader still leads.
     pub(super) fn on_use(&mut self, run: &mut Run<'_, S::Reply>) {
         self.rest.is_used = true;
         self.wake_with_leader(run);
     }
 
-    /// Clients were served without being seen. Whoever sleeps has no lease, so nobody has to wake.
+    /// Records lease reads that bypassed the shard. A hibernating peer has no lease, so there is no
+    /// need to wake.
     pub(crate) fn on_read_in_lease(&mut self) {
         self.rest.is_used = true;
     }
 
-    /// A sleeping follower wakes, and its leader: if that does not call, the follower is free to
-    /// elect another.
+    /// Wakes a hibernating follower and its leader. If the leader sends no heartbeat, the follower
+    /// is free to elect another.
     pub(super) fn wake_with_leader(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.raft.is_hibernating() || self.is_leader() {
             return;
@@ -214,7 +218,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Before a message is stepped: a sleeping peer waits for no leader that asks for its vote.
+    /// Returns whether `message` is a vote request to a hibernating peer, and forgets the leader if
+    /// it is the sender. Called before the message is stepped.
     pub(super) fn is_asked_hibernating(&mut self, message: &PeerMessage) -> bool {
         let PeerBody::Raft(raft) = &message.body else {
             return false;
@@ -229,27 +234,28 @@ impl<S: StateMachine> Replica<S> {
         true
     }
 
-    /// A store is lost: a sleeping leader with a peer there looks after it.
+    /// Wakes a hibernating leader that has a peer on the lost store.
     pub(crate) fn on_store_lost(&mut self, store: StoreId, run: &Run<'_, S::Reply>) {
         if self.is_leader() && self.region.peer_on(store).is_some() {
             self.raft.wake(run.now);
         }
     }
 
-    /// A leader that cannot go on says so to those who may sleep under it.
+    /// Notifies the followers, which may be hibernating, that this leader cannot continue.
     pub(super) fn disown(&self, run: &mut Run<'_, S::Reply>) {
         if self.is_leader() {
             self.tell_others(HibernationMessage::Disown, run);
         }
     }
 
-    /// Whether it sleeps under a leader on this store.
+    /// Returns whether this peer is a hibernating follower of a leader on `store`.
     pub(crate) fn sleeps_under(&self, store: StoreId) -> bool {
         let leader = self.leader().filter(|_| !self.is_leader());
         self.raft.is_hibernating() && leader.is_some_and(|leader| leader.store == store)
     }
 
-    /// The run ends: who has just woken has not been waiting for anybody's word meanwhile.
+    /// Resets the idle and last-heard times of a peer that woke in this run, so that its
+    /// hibernation does not count as silence of the other peers.
     pub(super) fn note_waking(&mut self, run: &Run<'_, S::Reply>) {
         let sleeps = self.raft.is_hibernating();
         if std::mem::replace(&mut self.rest.slept, sleeps) && !sleeps {

@@ -1,9 +1,10 @@
-//! The life of a peer: the one state it is in, what it may do there, and the one function that
-//! changes it.
+//! A peer's lifecycle: its states, the operations allowed in each, and the single function that
+//! changes the state.
 //!
-//! What each event makes of a peer; where nothing stands the event changes nothing, or cannot come:
+//! The table shows the next state for each event. An empty cell means that the event has no effect
+//! or cannot occur:
 //!
-//! | state | its record is durable | snapshot taken | merge target needs it still | removed | other |
+//! | state | its record is durable | snapshot accepted | merge target stops it | removed | other |
 //! | --- | --- | --- | --- | --- | --- |
 //! | `Creating(Bootstrap)` | `Active` | `Installing` | | `Removing` | |
 //! | `Creating(Message)` | `Uninitialized` | `Installing` | | `Removing` | |
@@ -13,91 +14,92 @@
 //! | `Uninitialized` | | `Installing` | `Stopped` | `Removing` | |
 //! | `Active` | | `Installing` | `Stopped` | `Removing`, or `PendingRemoval` if others depend on its log | |
 //! | `Installing` | | | | | data replaced: `Active` |
-//! | `Stopped` | | | | | target gives up: `Active` or `Uninitialized`; target has all: destroyed |
-//! | `PendingRemoval` | | | | | all is applied that others depend on: `Removing` |
+//! | `Stopped` | | | | | target aborts: `Active` or `Uninitialized`; target has taken over: destroyed |
+//! | `PendingRemoval` | | | | | the entries that others depend on are applied: `Removing` |
 //! | `Removing` | | | | | its log is not needed: destroyed |
 //!
-//! Damage makes `Damaged` of every state. A damaged peer takes no part any more, but what was going
-//! on with it goes on ([`Damage`]), and it is removed like any other.
+//! Damage moves any state to `Damaged`. A damaged peer stops participating, but operations in
+//! progress continue ([`Damage`]), and it is removed like any other peer.
 
 use super::{Install, InstallStage, Replica};
 use crate::machine::StateMachine;
 use crate::merge::MergePhase;
 use crate::region::RegionState;
 
-/// The states that exist.
+/// A peer's lifecycle state.
 #[derive(Debug)]
 pub(crate) enum Life {
-    /// The record of its creation is not durable yet: nothing may leave that reveals this peer.
+    /// The birth record is not durable yet, so no message may reveal this peer.
     Creating(Origin),
-    /// Created by a split that its parent here has yet to apply: it does nothing.
+    /// The peer is inactive until its local parent applies the split that created it.
     AwaitingSplit,
-    /// Its parent here applies the split in this run: it applies nothing before that is written.
+    /// The local parent applies the split in this run. The peer applies nothing until that batch is
+    /// written.
     Initializing,
-    /// It waits for its first snapshot.
+    /// The peer is waiting for its first snapshot.
     Uninitialized,
     /// In service.
     Active,
-    /// A snapshot replaces its data. Nothing is applied meanwhile.
+    /// A snapshot is replacing the peer's data. Nothing is applied meanwhile.
     Installing(Box<Install>),
-    /// A merge source that does nothing any more.
+    /// The peer is a merge source that has stopped.
     Stopped(Stop),
-    /// It was removed, and first applies what others depend on.
+    /// The peer was removed, but must first apply the entries that other local groups depend on.
     PendingRemoval,
-    /// It is destroyed as soon as nothing needs its log.
+    /// The peer is destroyed as soon as its log is not needed.
     Removing(FlushWait),
-    /// It takes no part until it is replaced.
+    /// The peer does not participate and waits to be replaced.
     Damaged(Damage),
 }
 
-/// What created a peer.
+/// The cause of a peer's creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The founding of its group, with a first state.
+    /// The bootstrap of its group, with a first state.
     Bootstrap,
-    /// A message of another peer.
+    /// A message from another peer.
     Message,
-    /// A split that its parent here is about to apply.
+    /// A split that the local parent is about to apply.
     Split,
 }
 
-/// Why a merge source does nothing any more.
+/// The reason a merge source has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// All of its log is applied, and its target has the data.
+    /// The source has applied its whole log, and the target takes over the data.
     Applied,
-    /// It stands where it stood, and is destroyed with the installation of its target's snapshot; it
-    /// goes on if that does not come about.
+    /// The source stopped at its current position and is destroyed when the target installs its
+    /// snapshot. It resumes if the snapshot is not installed.
     ForSnapshot,
 }
 
-/// How long a removed peer has waited until its log is not needed any more.
+/// The time that a removed peer has waited for its log to become unnecessary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlushWait {
-    /// Ticks, from 0.
+    /// Ticks waited so far.
     pub(super) ticks: u32,
 }
 
-/// What goes on with a damaged peer.
+/// The operation in progress on a damaged peer.
 #[derive(Debug)]
 pub(crate) enum Damage {
-    /// The record of its creation is not durable yet.
+    /// The birth record is not durable yet.
     Creating(Origin),
-    /// It waits to be removed.
+    /// The peer is waiting to be removed.
     Waiting,
-    /// The shell still replaces its data.
+    /// The shell is still replacing the peer's data.
     Installing(Box<Install>),
-    /// A merge source, destroyed when its target is done.
+    /// The peer is a stopped merge source and is destroyed when its target finishes.
     Stopped(Stop),
-    /// It is destroyed as soon as nothing needs its log.
+    /// The peer is destroyed as soon as its log is not needed.
     Removing(FlushWait),
 }
 
 impl Life {
-    /// The state of a peer that a restart found, with the state of its region, if it has any.
+    /// Returns the state of a peer found at restart, given its region's state, if any.
     pub(super) fn recovered(region: Option<&RegionState>, awaits_split: bool) -> Life {
         match region.map(|region| &region.merges.phase) {
-            // Its merge target has absorbed it, and that is flushed.
+            // The merge target has absorbed the region, and the merge is flushed.
             Some(MergePhase::Merged { .. }) => Life::Removing(FlushWait::default()),
             _ if awaits_split => Life::AwaitingSplit,
             Some(MergePhase::Apart | MergePhase::Frozen(_)) => Life::Active,
@@ -105,7 +107,7 @@ impl Life {
         }
     }
 
-    /// Whether time, messages and the log's progress concern it.
+    /// Returns whether the peer participates in Raft: it handles ticks, messages and log progress.
     pub(crate) fn takes_part(&self) -> bool {
         match self {
             Life::Creating(Origin::Bootstrap | Origin::Message)
@@ -122,22 +124,23 @@ impl Life {
         }
     }
 
-    /// Whether requests and leases may rest on its data.
+    /// Returns whether the peer's data may be used for requests and leases.
     pub(crate) fn may_serve(&self) -> bool {
         self.takes_part() && !matches!(self, Life::Installing(_))
     }
 
-    /// Whether committed entries may be applied.
+    /// Returns whether committed entries may be applied.
     pub(crate) fn may_apply(&self) -> bool {
         self.may_serve() && !matches!(self, Life::Initializing)
     }
 
-    /// Whether it may hibernate.
+    /// Returns whether the peer may hibernate.
     pub(crate) fn may_sleep(&self) -> bool {
         matches!(self, Life::Active)
     }
 
-    /// Whether messages of other peers reach it. A damaged peer hears that it was removed.
+    /// Returns whether the peer receives messages from other peers. A damaged peer does, so that it
+    /// learns of its removal.
     pub(crate) fn answers(&self) -> bool {
         match self {
             Life::Creating(Origin::Bootstrap | Origin::Message)
@@ -155,7 +158,8 @@ impl Life {
         }
     }
 
-    /// Whether it can stop where it stands, for a snapshot of the region that has absorbed it.
+    /// Returns whether the peer can stop at its current position for a snapshot of the region that
+    /// absorbed it.
     pub(crate) fn may_stop(&self) -> bool {
         match self {
             Life::Uninitialized
@@ -174,7 +178,7 @@ impl Life {
         }
     }
 
-    /// Whether the record of its creation is durable.
+    /// Returns whether the peer's birth record is durable.
     pub(crate) fn is_recorded(&self) -> bool {
         match self {
             Life::Creating(_) | Life::Damaged(Damage::Creating(_)) => false,
@@ -192,7 +196,7 @@ impl Life {
         }
     }
 
-    /// Whether its parent here has yet to apply the split that created it.
+    /// Returns whether the local parent has yet to apply the split that created this peer.
     pub(crate) fn awaits_split(&self) -> bool {
         matches!(self, Life::Creating(Origin::Split) | Life::AwaitingSplit)
     }
@@ -201,12 +205,12 @@ impl Life {
         matches!(self, Life::Damaged(_))
     }
 
-    /// Whether it is destroyed as soon as nothing needs its log.
+    /// Returns whether the peer is destroyed as soon as its log is not needed.
     pub(crate) fn is_removing(&self) -> bool {
         matches!(self, Life::Removing(_) | Life::Damaged(Damage::Removing(_)))
     }
 
-    /// The snapshot that is replacing its data.
+    /// Returns the snapshot installation in progress, if any.
     pub(crate) fn install(&self) -> Option<&Install> {
         match self {
             Life::Installing(install) | Life::Damaged(Damage::Installing(install)) => Some(install),
@@ -221,7 +225,7 @@ impl Life {
         }
     }
 
-    /// Why it does nothing any more, if its merge target has it or is about to.
+    /// Returns the reason the peer has stopped, if it is a stopped merge source.
     pub(crate) fn stopped(&self) -> Option<Stop> {
         match self {
             Life::Stopped(stop) | Life::Damaged(Damage::Stopped(stop)) => Some(*stop),
@@ -229,7 +233,8 @@ impl Life {
         }
     }
 
-    /// Whether there is such a transition: the table of the module, row by row.
+    /// Returns whether the transition to `next` is allowed. Mirrors the table in the module
+    /// documentation.
     fn may_become(&self, next: &Life) -> bool {
         if let Life::Damaged(Damage::Waiting) = next {
             return !matches!(self, Life::Damaged(Damage::Waiting | Damage::Removing(_)));
@@ -272,12 +277,12 @@ impl Life {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// The state of its life.
+    /// Returns the peer's lifecycle state.
     pub(crate) fn life(&self) -> &Life {
         &self.life
     }
 
-    /// Every change of the state, but for its beginning. Returns what it was before.
+    /// Moves to `next` and returns the previous state. Every transition goes through this function.
     pub(super) fn become_(&mut self, next: Life) -> Life {
         assert!(
             self.life.may_become(&next),
@@ -288,16 +293,16 @@ impl<S: StateMachine> Replica<S> {
         std::mem::replace(&mut self.life, next)
     }
 
-    /// The peer takes no part any more; what was going on with it goes on.
+    /// Marks the peer as damaged, preserving any operation in progress.
     pub(super) fn become_damaged(&mut self) {
         let goes_on = match self.become_(Life::Damaged(Damage::Waiting)) {
             Life::Creating(origin) => Damage::Creating(origin),
-            // What the shell could not start is not asked for again.
+            // An installation that the shell could not start is not retried.
             Life::Installing(install) if install.stage != InstallStage::Refused => {
                 Damage::Installing(install)
             }
             Life::Stopped(stop) => Damage::Stopped(stop),
-            // What others depend on it will never apply.
+            // A damaged peer will never apply the entries that other groups depend on.
             Life::PendingRemoval => Damage::Removing(FlushWait::default()),
             Life::Removing(wait) => Damage::Removing(wait),
             Life::AwaitingSplit
@@ -310,7 +315,7 @@ impl<S: StateMachine> Replica<S> {
         self.become_(Life::Damaged(goes_on));
     }
 
-    /// It does nothing any more, for the sake of its merge target.
+    /// Stops this merge source for its target.
     pub(super) fn become_stopped(&mut self, stop: Stop) {
         self.become_(match self.life {
             Life::Damaged(_) => Life::Damaged(Damage::Stopped(stop)),
@@ -318,7 +323,7 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// Its merge target does not need it to stop any more.
+    /// Resumes a merge source whose target does not need it to stay stopped.
     pub(super) fn become_resumed(&mut self) {
         self.become_(match self.life {
             Life::Damaged(_) => Life::Damaged(Damage::Waiting),
@@ -327,7 +332,8 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// It was removed. Says nothing if it cannot go now: whoever removes it says so again.
+    /// Starts removing the peer. Has no effect in states that do not allow it, because the removal
+    /// is requested again later.
     pub(super) fn become_removed(&mut self) {
         let next = match &self.life {
             Life::Creating(Origin::Bootstrap | Origin::Message)
@@ -339,7 +345,7 @@ impl<S: StateMachine> Replica<S> {
             Life::Damaged(Damage::Creating(_) | Damage::Waiting) => {
                 Life::Damaged(Damage::Removing(FlushWait::default()))
             }
-            // Until the split is applied the keys are the parent's.
+            // The keys belong to the parent until the split is applied.
             Life::Creating(Origin::Split) | Life::AwaitingSplit | Life::Initializing => return,
             Life::Installing(_) | Life::Damaged(Damage::Installing(_)) => return,
             Life::Stopped(_) | Life::Damaged(Damage::Stopped(_)) => return,
@@ -348,7 +354,7 @@ impl<S: StateMachine> Replica<S> {
         self.become_(next);
     }
 
-    /// Panics in debug builds if the state contradicts what the peer has.
+    /// Panics in debug builds if the lifecycle state is inconsistent with the presence of a region.
     pub(crate) fn check_life(&self) {
         let has_region = match &self.life {
             Life::Creating(Origin::Bootstrap | Origin::Split)

@@ -1,4 +1,4 @@
-//! Birth, recovery, damage and death of a peer.
+//! Creation, recovery, damage and destruction of a peer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::run::{Durable, Run};
 use crate::shard::RecoveredReplica;
 
 impl<S: StateMachine> Replica<S> {
-    /// A founding member with its first state.
+    /// Creates a founding member with its first state.
     pub(crate) fn create_founder(
         birth: Birth,
         machine: S,
@@ -40,7 +40,7 @@ impl<S: StateMachine> Replica<S> {
         replica
     }
 
-    /// A peer with the first state of its region. Its birth is recorded in this run.
+    /// Creates a peer with its region's first state, and logs its birth record in this run.
     pub(super) fn create(
         birth: Birth,
         parent: Option<SplitPoint>,
@@ -88,8 +88,8 @@ impl<S: StateMachine> Replica<S> {
         replica
     }
 
-    /// A peer that a message calls into life. It waits for a snapshot, unless it may have lived here
-    /// before: then it takes no part.
+    /// Creates a peer in response to a message. The peer waits for a snapshot. If it may have
+    /// existed on this store before, it is marked as damaged instead.
     pub(crate) fn create_by_message(
         group: GroupId,
         birth: &BirthRecord,
@@ -105,7 +105,8 @@ impl<S: StateMachine> Replica<S> {
         replica
     }
 
-    /// A peer found by a restart. What cannot be right makes it damaged; the others go on.
+    /// Recovers a peer at restart. Inconsistent state marks this peer as damaged and does not
+    /// affect other peers.
     pub(crate) fn recover(
         found: RecoveredReplica,
         mut birth: BirthRecord,
@@ -127,11 +128,11 @@ impl<S: StateMachine> Replica<S> {
             };
             if log.last.index < split_floor {
                 return Err(ReadError(format!(
-                    "its log ends with {} but children were born at {split_floor}",
+                    "its log ends with {} but it was split at index {split_floor}",
                     log.last
                 )));
             }
-            // Whoever was born at an entry proves that it is committed.
+            // A child's birth record proves that its split entry is committed.
             log.hard_state.commit = log.hard_state.commit.max(split_floor);
             let initial = recover_log(log, found.tail, state.as_ref(), applied, run.now)?;
             Ok((state, initial))
@@ -145,7 +146,8 @@ impl<S: StateMachine> Replica<S> {
                 let mut replica = Replica::with(group, &birth, life, initial, machine, run.config);
                 replica.parent = parent;
                 replica.split_floor = split_floor;
-                // Whom to ask whether it was removed, and what its destruction has to drop.
+                // The state lists the peers to probe about removal, and the range to drop on
+                // destruction.
                 if let Some(state) = left {
                     replica.set_state(state);
                 }
@@ -252,7 +254,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The replica cannot go on. It answers everybody and falls silent until it is replaced (D7).
+    /// Marks the replica as damaged. It fails all pending requests and stays silent until it is
+    /// replaced (D7).
     pub(super) fn on_damage(&mut self, error: ReadError, run: &mut Run<'_, S::Reply>) {
         if self.life.is_damaged() {
             return;
@@ -266,7 +269,7 @@ impl<S: StateMachine> Replica<S> {
         run.effects.damaged.push((self.group, self.peer.id, error));
     }
 
-    /// Answers everybody who waits, and takes the lease back.
+    /// Fails all pending requests and revokes the lease.
     pub(crate) fn fail_all(
         &mut self,
         doubt: Doubt,
@@ -290,8 +293,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The end: everybody is answered, the tombstone is recorded. The data goes once that is
-    /// durable; what is returned says what there is.
+    /// Destroys the peer: fails all pending requests and logs the tombstone. The data is dropped
+    /// once the tombstone is durable. Returns the tombstone, which describes the leftover data.
     pub(crate) fn destroy(mut self, run: &mut Run<'_, S::Reply>) -> TombstoneRecord {
         assert!(
             self.life.install().is_none(),
@@ -314,7 +317,7 @@ impl<S: StateMachine> Replica<S> {
         record
     }
 
-    /// The end of a peer whose tombstone is recorded already, beside its target's installation.
+    /// Destroys a peer whose tombstone was already logged with its target's installation.
     pub(crate) fn end_unrecorded(mut self, run: &mut Run<'_, S::Reply>) {
         self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
         self.forget_arrival(run);
@@ -325,8 +328,8 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// Placement says that this peer is no member any more, or that its group is no more: then its
-    /// target here may have yet to absorb it.
+    /// Handles placement's report that this peer was removed or that its group was merged away. In
+    /// the second case, the local target may still have to absorb it.
     pub(crate) fn leave(&mut self) {
         let is_damaged = self.life.is_damaged();
         if self.may_go() && (is_damaged || !self.leaves_only_unneeded()) {
@@ -334,8 +337,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The group itself says that it is no member any more. So no merge can need it: what is frozen
-    /// changes no membership, hence any freeze with this peer in it was rolled back.
+    /// Handles the group's own report that this peer was removed. No merge can need the peer: a
+    /// frozen region cannot change its membership, so any freeze that included this peer was rolled
+    /// back.
     pub(crate) fn on_removed(&mut self) {
         if self.may_go() && (self.life.is_damaged() || !self.is_awaited_by_target()) {
             self.become_removed();
@@ -346,14 +350,15 @@ impl<S: StateMachine> Replica<S> {
         self.life.install().is_none() && self.life.stopped().is_none()
     }
 
-    /// Removed, it goes once everything that others depend on is applied.
+    /// Continues a pending removal once all entries that other groups depend on are applied.
     pub(super) fn go_if_free(&mut self) {
         if matches!(self.life, Life::PendingRemoval) && !self.owes_children() {
             self.become_(Life::Removing(FlushWait::default()));
         }
     }
 
-    /// It goes, but its log is still needed to bring back what children began with.
+    /// Fails a removed peer's requests and requests a flush. The peer is kept until then, because
+    /// its log is needed to restore its children's initial data.
     pub(crate) fn leave_slowly(&mut self, run: &mut Run<'_, S::Reply>) {
         self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
         if let Life::Removing(wait) | Life::Damaged(Damage::Removing(wait)) = &mut self.life
@@ -365,10 +370,10 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// Ticks after which a flush is asked for again.
+/// Ticks between repeated flush requests.
 const FLUSH_TICKS: u32 = 40;
 
-/// What a group begins with.
+/// Returns the initial Raft state of a new group.
 pub(super) fn founding(state: &RegionState, now: Duration) -> Initial {
     Initial {
         hard_state: HardState {
@@ -400,12 +405,12 @@ fn raft_config(group: GroupId, peer: Peer, config: &ShardConfig) -> tinykv_raft:
     }
 }
 
-/// What makes a log useless as it is.
+/// Checks that a recovered log is usable: it is undamaged and has no unfinished installation.
 fn check_whole(log: &RecoveredGroup) -> Result<(), ReadError> {
     let problem = if log.damaged {
         "its log is damaged below what was acknowledged"
     } else if log.installing.is_some() {
-        "an installation was not done again"
+        "an interrupted snapshot installation was not redone"
     } else {
         return Ok(());
     };
@@ -416,11 +421,11 @@ fn check_new(birth: &BirthRecord) -> Result<(), ReadError> {
     if !birth.may_have_lived {
         return Ok(());
     }
-    let problem = "the log was damaged, and what stood in it of this peer is lost";
+    let problem = "the log was damaged, and this peer's records may be lost";
     Err(ReadError(problem.to_owned()))
 }
 
-/// The region's state, from the LSM or, where it has nothing yet, from the birth record.
+/// Returns the region's state from the LSM, or from the birth record if the LSM has none yet.
 fn known_state<S: StateMachine>(
     found: &RecoveredReplica,
     at_birth: Option<RegionState>,
@@ -432,7 +437,7 @@ fn known_state<S: StateMachine>(
     }
 }
 
-/// The region's state as the LSM has it; `None` if it has applied nothing of the group.
+/// Returns the region's state from the LSM, or `None` if nothing of the group was applied.
 pub(crate) fn stored_state<S: StateMachine>(
     found: &RecoveredReplica,
     run: &Run<'_, S::Reply>,
@@ -442,7 +447,7 @@ pub(crate) fn stored_state<S: StateMachine>(
     }
     let Some(bytes) = run.reader.load(&S::state_key(found.group))? else {
         return Err(ReadError(
-            "the engine has data of it but no region state".to_owned(),
+            "the engine has its data but no region state".to_owned(),
         ));
     };
     let state = RegionState::decode(&bytes).map_err(|error| ReadError(error.to_string()))?;
@@ -461,7 +466,7 @@ fn recover_log(
 ) -> Result<Initial, ReadError> {
     if applied < log.truncated.index {
         return Err(ReadError(format!(
-            "its log begins behind {} but only {applied} is applied",
+            "its log begins after {} but only {applied} is applied",
             log.truncated
         )));
     }

@@ -1,4 +1,4 @@
-//! How much of the log this peer keeps, and for whom.
+//! Log retention: decides how far a peer may compact its log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,25 +10,28 @@ use crate::config::ShardConfig;
 /// Bytes between two marks of the size index.
 const MARK_BYTES: u64 = 64 << 10;
 
-/// A peer that catches up after a snapshot may lack this many times [`ShardConfig::log_bytes_max`]. A cut would
-/// make it need another snapshot, and as much is written during that one.
+/// A peer that is catching up after a snapshot may lag by this many times
+/// [`ShardConfig::log_bytes_max`]. Compacting sooner would force another snapshot, during which the
+/// log would grow by the same amount again.
 const CATCH_UP_FACTOR: u64 = 12;
 
-/// What is known about the extent of the own log.
+/// The bounds and approximate size of the local log.
 #[derive(Debug)]
 pub(super) struct LogExtent {
-    /// The log begins behind this entry.
+    /// The log starts after this entry.
     pub(super) truncated: EntryId,
-    /// The LSM has made everything up to here durable.
+    /// The last index that the LSM has made durable.
     pub(super) flushed: LogIndex,
-    /// The leader keeps its log behind this index; so do we, for we may have to lead.
+    /// The leader keeps its log after this index. This peer does the same, because it may become
+    /// leader.
     pub(super) leader_keeps_after: LogIndex,
-    /// Bytes appended since the start of the process, and how many of them are cut off.
+    /// Bytes appended since the process started, and the number of those bytes that were compacted.
     appended_bytes: u64,
     cut_bytes: u64,
-    /// `appended_bytes` when an index had been appended, every [`MARK_BYTES`].
+    /// Log indexes with the value of `appended_bytes` after their append, one every [`MARK_BYTES`].
     marks: VecDeque<(LogIndex, u64)>,
-    /// As the leader: the peers that get a snapshot, or still lack much of what follows it, with its last index.
+    /// On a leader, the peers that are receiving a snapshot or still lag far behind after one, with
+    /// the snapshot's last index.
     pub(super) catching_up: BTreeMap<PeerId, LogIndex>,
 }
 
@@ -78,8 +81,8 @@ impl LogExtent {
         }
     }
 
-    /// Where to cut, given what is applied: as far as the LSM is durable, but not what others may
-    /// still need, unless that is too much.
+    /// Returns the index up to which the log can be compacted, if it has advanced. It is the
+    /// minimum of the flushed index, `applied` and the `floor` that other peers need.
     pub(super) fn cut(&self, applied: LogIndex, floor: LogIndex) -> Option<LogIndex> {
         let flushed = match planted(Mutant::LogCutToApplied) {
             true => applied,
@@ -89,7 +92,8 @@ impl LogExtent {
         (upto > self.truncated.index).then_some(upto)
     }
 
-    /// As a follower: what the leader keeps.
+    /// Returns a follower's compaction limit: the leader's truncation point, unless the local log
+    /// is over its size limit.
     pub(super) fn follower_floor(&self, config: &ShardConfig) -> LogIndex {
         if self.bytes() > config.log_bytes_max {
             return LogIndex(u64::MAX);
@@ -97,8 +101,9 @@ impl LogExtent {
         self.leader_keeps_after
     }
 
-    /// As a leader: returns the last index that all peers have, but for those that lack too much. Silent peers may
-    /// lack less, and those that catch up after a snapshot far more.
+    /// Returns a leader's compaction limit: the last index that all peers have, ignoring peers that
+    /// lag too far. The allowed lag is smaller for unresponsive peers, and far larger for peers
+    /// catching up after a snapshot.
     pub(super) fn leader_floor(
         &mut self,
         peers: &BTreeMap<PeerId, PeerStatus>,

@@ -1,8 +1,9 @@
-//! Changes of membership, proposed and applied; the peers' stores travel in the entry's context.
+//! Proposes and applies membership changes. The entry's context carries the peers' stores.
 //!
-//! One step is in force at once. Several that change who votes lead into a joint membership, which
-//! the roles of the region's peers tell; an entry without steps, proposed by the core of whoever
-//! leads then, leaves it. So a leader may fail at any point of it (M11).
+//! A single step takes effect directly. Several steps that change the voters enter a joint
+//! membership, which is recorded in the roles of the region's peers. The current leader's core then
+//! proposes an entry without steps to leave it. A leader may therefore fail at any point of the
+//! change (M11).
 
 use std::collections::BTreeSet;
 
@@ -60,7 +61,7 @@ impl<S: StateMachine> Replica<S> {
         learner.is_some_and(|peer| self.keeps_up(peer, run.config.promote_lag_max))
     }
 
-    /// Applies a committed change. A refused one changes nothing, on every replica alike.
+    /// Applies a committed change. A rejected change has no effect, identically on every replica.
     pub(super) fn apply_change(
         &mut self,
         change: &MembershipChange,
@@ -80,7 +81,7 @@ impl<S: StateMachine> Replica<S> {
                 .map_err(|error| ReadError(error.to_string()))?;
             if !context.says(change) {
                 return Err(ReadError(
-                    "a membership change whose context says something else".to_owned(),
+                    "a membership change whose context does not match its steps".to_owned(),
                 ));
             }
             match self.changed_in_order(&context) {
@@ -115,8 +116,8 @@ impl<S: StateMachine> Replica<S> {
             "group {}: Raft and the region disagree about the membership",
             self.group
         );
-        // A restart may find neither the applied state nor the commit index, and would count by the
-        // old configuration, whose other voters may be gone by then.
+        // Persist the commit index. Otherwise a restart may find neither it nor the applied state,
+        // and would use the old configuration, whose other voters may be gone by then.
         run.record(Record::HardState {
             group: self.group,
             hard_state: self.raft.hard_state(),
@@ -132,8 +133,9 @@ impl<S: StateMachine> Replica<S> {
         self.remember_removed(&before);
     }
 
-    /// Whoever was removed is told so by a leader, once nobody can need its vote any more
-    /// ([`tinykv_raft::Raft::may_dismiss`]). Until then it votes, also if it knows by itself.
+    /// Queues removed peers for dismissal. A leader dismisses them once their votes cannot be
+    /// needed ([`tinykv_raft::Raft::may_dismiss`]). Until then a removed peer votes, even if it
+    /// knows of its removal.
     fn remember_removed(&mut self, before: &Region) {
         for removed in before
             .peers
@@ -148,8 +150,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Tells those who were removed. Who misses it asks ([`PeerBody::Probe`]), unless it sleeps: so it
-    /// is told again before the others sleep, and by a leader of old not to wait for that one.
+    /// Sends dismissals to removed peers. A peer that misses its dismissal sends a
+    /// [`PeerBody::Probe`], unless it is hibernating. The dismissal is therefore repeated before
+    /// the group hibernates, and a former leader sends `Disown` so that the peer stops waiting for
+    /// it.
     pub(super) fn dismiss(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
             self.dismissing.clear();
@@ -166,7 +170,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The last word to those who were removed since the group slept last.
+    /// Repeats the dismissals sent since the group last hibernated.
     pub(super) fn dismiss_again(&mut self, run: &mut Run<'_, S::Reply>) {
         for removed in std::mem::take(&mut self.dismissed) {
             self.send_removed(removed, run);
@@ -194,14 +198,15 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// What a peer is told that may not exist yet, or may have no region.
+    /// Returns the range to attach to a message for a peer that may not exist yet or may have no
+    /// region.
     fn range_for(&self, to: PeerId, body: &PeerBody) -> Option<RoutingRange> {
         let PeerBody::Raft(message) = body else {
             return None;
         };
         let is_told = match &message.body {
             MessageBody::VoteRequest(_) => self.state.is_some(),
-            // Who was known may have been lost with its store's log, and is silent since (D6).
+            // A known peer that has gone silent may have been lost with its store's log (D6).
             MessageBody::Append(_) | MessageBody::Snapshot(_) => {
                 let status = self.raft.peer_status(to);
                 let exists = |it: PeerStatus| it.state == PeerState::Replicate && it.active;
@@ -212,8 +217,8 @@ impl<S: StateMachine> Replica<S> {
         is_told.then(|| self.region.range())
     }
 
-    /// Whether a learner has the region and takes part in replication. One that was never heard of
-    /// might not even exist: as a voter it would only raise the quorum.
+    /// Returns whether a peer has the region and is replicating within `lag_max` entries. A learner
+    /// that has never replied might not exist, and as a voter it would only raise the quorum.
     pub(super) fn keeps_up(&self, peer: &PeerStatus, lag_max: u64) -> bool {
         peer.state == PeerState::Replicate
             && peer.matched >= self.log.truncated.index
@@ -221,10 +226,10 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// Steps of one change.
+/// Maximum number of steps in one change.
 const STEPS_MAX: usize = 16;
 
-/// The peers after some changes, or what is wrong with these.
+/// Returns the region's peers after `changes`, or the reason the changes are invalid.
 pub(super) fn changed(
     region: &Region,
     changes: &[PeerChange],
@@ -260,7 +265,7 @@ pub(super) fn changed(
     Ok(peers)
 }
 
-/// One step towards a joint membership.
+/// Applies one step to `peers`, using joint roles.
 fn take(peers: &mut Vec<Peer>, change: PeerChange) -> Result<(), MembershipRefusal> {
     let id = change.peer();
     let at = peers.iter().position(|peer| peer.id == id);
@@ -288,7 +293,7 @@ fn take(peers: &mut Vec<Peer>, change: PeerChange) -> Result<(), MembershipRefus
     Ok(())
 }
 
-/// What a joint membership becomes when it is left; says how many peers that concerns.
+/// Resolves joint roles to their final roles, and returns the number of affected peers.
 pub(super) fn settle(peers: &mut Vec<Peer>) -> u64 {
     let concerned = peers.iter().filter(|peer| peer.role.is_joint()).count() as u64;
     peers.retain(|peer| peer.role != PeerRole::LeavingVoter);

@@ -1,5 +1,5 @@
-//! A merge as its source sees it: frozen, waiting for the outcome, stopped or rolled back. What both sides
-//! mean to each other is the shard's part (`shard/merging.rs`), where the reasoning stands.
+//! The source's side of a merge: freeze, wait for the outcome, then stop or roll back.
+//! `shard/merging.rs` connects sources with targets and explains the protocol.
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, Term};
@@ -18,36 +18,37 @@ use crate::record::TombstoneRecord;
 use crate::region::{Region, RegionEpoch};
 use crate::run::{Run, busy};
 
-/// Ticks between two questions about the outcome of a merge.
+/// Ticks between queries for the outcome of a merge.
 const ASK_TICKS: u32 = 4;
 
-/// What is under way of merges, on either side. Nothing here is durable: it follows from the state and
-/// the log.
+/// The in-memory state of merges in progress, as source or target. It is not persisted, because it
+/// follows from the region's state and the log.
 #[derive(Debug, Default)]
 pub(super) struct Merging {
-    /// As the leader: the freeze in the log that is not applied.
+    /// On a leader, the freeze that is proposed but not applied.
     proposed_freeze: Option<EntryId>,
-    /// As the leader: what ends a freeze (of this region, or of the one to be absorbed) and is not
-    /// applied.
+    /// On a leader, the proposed but unapplied entry that ends a freeze, either of this region or
+    /// of its merge source.
     pub(super) proposed_verdict: Option<EntryId>,
-    /// Ticks since it is known here that the region is frozen.
+    /// Ticks since this peer learned that the region is frozen.
     frozen_ticks: u32,
-    /// The term in which its target was asked to commit, without waiting for a tick.
+    /// The last term in which this leader asked the target to commit without waiting for a tick.
     asked_in: Option<Term>,
-    /// It was told to go, or that this region has absorbed it elsewhere, which may still need it here.
+    /// The merge target that may still need this peer locally, although the peer was asked to leave
+    /// or its region was absorbed on another store.
     unwanted_for: Option<MergeTarget>,
-    /// Another peer of the group was destroyed in a merge: one that the log here has yet to come to, or
-    /// came to a while ago.
+    /// Whether a merge destroyed another peer of the group. The local log may or may not have
+    /// reached that merge.
     was_merged_elsewhere: bool,
-    /// The target wants it to stop.
+    /// The target's pending request to stop.
     wanted: Option<Wanted>,
-    /// As the target: the committed merge that apply has reached.
+    /// On a target, the committed merge that apply has reached.
     pub(super) absorbing: Option<Absorbing>,
-    /// As the target: sources to be destroyed once this index is flushed.
+    /// On a target, the sources to destroy once the given index is flushed.
     pub(super) absorbed: Vec<(LogIndex, GroupId)>,
-    /// For how many ticks these wait.
+    /// Ticks for which `absorbed` has been waiting for a flush.
     pub(super) absorbed_ticks: u32,
-    /// As the target: a snapshot that waits for sources to stop.
+    /// On a target, a snapshot that is waiting for sources to stop.
     pub(super) arriving: Option<Arriving>,
 }
 
@@ -59,7 +60,7 @@ struct Wanted {
 }
 
 impl Merging {
-    /// Whether nothing waits for anything.
+    /// Returns whether no merge step is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.proposed_freeze.is_none()
             && self.proposed_verdict.is_none()
@@ -83,7 +84,8 @@ impl<S: StateMachine> Replica<S> {
             return Err(Refusal::NotOpen);
         }
         if !self.are_all_here(run) {
-            // A leader that sleeps hears of nobody: whoever asks again finds all awake.
+            // A hibernating leader gets no replies. Wake the group so that a retry finds all peers
+            // active.
             self.raft.wake(run.now);
             return Err(busy(run.config, BusyReason::PeerBehind));
         }
@@ -91,14 +93,15 @@ impl<S: StateMachine> Replica<S> {
         let entry = self.propose_command(epoch, &AdminCommand::PrepareMerge { target }, run)?;
         self.merging.proposed_freeze = Some(entry);
         if !planted(Mutant::FreezeForgotten) {
-            // Before anybody can know of the freeze, nobody reads here.
+            // Stop serving reads before any other peer can learn of the freeze.
             self.void_lease(run);
             self.refuse_reads(run);
         }
         Ok(entry)
     }
 
-    /// Whether every peer was heard of lately and keeps up: else a freeze would be in vain.
+    /// Returns whether every peer has replied recently and is caught up. Otherwise a freeze would
+    /// be pointless.
     fn are_all_here(&self, run: &Run<'_, S::Reply>) -> bool {
         let silence = run.config.tick * run.config.election_ticks_max;
         let peers = self.raft.status().peers;
@@ -109,7 +112,7 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// What every step of a merge asks of the leader that proposes it.
+    /// Checks the preconditions for proposing any step of a merge.
     pub(super) fn admit_verdict(
         &self,
         epoch: RegionEpoch,
@@ -122,7 +125,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Whether something this leader proposed may still end a freeze.
+    /// Returns whether a pending proposal of this leader may still end a freeze.
     pub(super) fn is_verdict_pending(&self) -> bool {
         self.merging
             .proposed_verdict
@@ -133,7 +136,8 @@ impl<S: StateMachine> Replica<S> {
         self.applied.index < entry.index && self.raft.term() == entry.term
     }
 
-    /// From proposing a freeze until its end is applied, nothing is served and nothing accepted.
+    /// Returns whether the region is frozen. It serves and accepts no requests from proposing a
+    /// freeze until the end of the freeze is applied.
     pub(super) fn is_frozen(&self) -> bool {
         let is_proposed = self
             .merging
@@ -142,7 +146,7 @@ impl<S: StateMachine> Replica<S> {
         (is_proposed || self.freeze().is_some()) && !planted(Mutant::FreezeForgotten)
     }
 
-    /// The freeze as applied.
+    /// Returns the applied freeze, if any.
     pub(super) fn freeze(&self) -> Option<&Freeze> {
         self.state.as_ref().and_then(|state| state.merges.freeze())
     }
@@ -157,7 +161,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Forgets what is decided by now.
+    /// Clears merge proposals that were applied or belong to an earlier term.
     fn settle_proposals(&mut self) {
         let (applied, term) = (self.applied.index, self.raft.term());
         let is_over = |entry: &mut EntryId| applied >= entry.index || term != entry.term;
@@ -207,15 +211,15 @@ impl<S: StateMachine> Replica<S> {
         thawed.merges.phase = MergePhase::Apart;
         thawed.region.epoch.version += 1;
         self.change_state(thawed, run);
-        // A merge that a tombstone told of is a later one: its target may need this peer yet.
+        // A merge reported by a tombstone is a later one, whose target may still need this peer.
         if !self.merging.was_merged_elsewhere && self.merging.unwanted_for.take().is_some() {
             self.become_removed();
         }
         Ok(self.changed_answer())
     }
 
-    /// At the end of a run: a leader whose peers have just got the last of the log does not wait for a
-    /// tick.
+    /// Asks the target to commit as soon as all peers have the whole log, without waiting for a
+    /// tick. Called at the end of a run.
     pub(super) fn drive_merge(&mut self, run: &mut Run<'_, S::Reply>) {
         self.settle_proposals();
         let term = self.raft.term();
@@ -226,7 +230,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether all peers have durably all that a frozen region ever wrote.
+    /// Returns whether all peers have persisted the log up to the freeze.
     fn are_all_caught_up(&self) -> bool {
         let Some(freeze) = self.freeze() else {
             return false;
@@ -282,7 +286,8 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// What the target, or the region that has absorbed it, knows.
+    /// Handles the merge status reported by the target, or by the region that has absorbed the
+    /// target.
     pub(crate) fn on_merge_status(
         &mut self,
         target: GroupId,
@@ -294,7 +299,7 @@ impl<S: StateMachine> Replica<S> {
         let freeze = freeze.filter(|it| (it.target, it.epoch) == (target, epoch));
         let declined = freeze.filter(|_| status == MergeStatus::Declined);
         let declined = declined.map(|freeze| freeze.prepared);
-        // A merge of which it was told, but not this one, has all of its log only if that ends later.
+        // A later merge can need this peer only if its log continues past the declined freeze.
         let ends_frozen = declined.is_some_and(|prepared| self.raft.last() == prepared);
         let is_wanted = self.is_awaited_by_target() || self.life.stopped().is_some();
         let is_unneeded = (status == MergeStatus::NotHere || ends_frozen) && !is_wanted;
@@ -307,8 +312,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Another peer of the group was destroyed in a merge. The target here, if there is one, may have
-    /// yet to come to that.
+    /// Handles the report that a merge destroyed another peer of the group. The local target, if
+    /// any, may not have reached that merge yet.
     pub(super) fn on_merged_elsewhere(&mut self, into: MergeTarget, run: &mut Run<'_, S::Reply>) {
         let target = into.group;
         self.merging.was_merged_elsewhere = true;
@@ -323,9 +328,9 @@ impl<S: StateMachine> Replica<S> {
         self.say(target, body, run);
     }
 
-    /// Whether the target, which does not live here, may yet come to life with what it had before it
-    /// absorbed this region: in a split of an older region that still holds its keys. Then it will
-    /// look for this peer.
+    /// Returns whether the absent target may still be created on this store in its state before the
+    /// merge. That happens if an older region that still holds the target's keys splits. The target
+    /// would then need this peer.
     pub(crate) fn may_be_looked_for(&self, range_owners: &RangeOwners) -> bool {
         let merge_target = self.merging.unwanted_for.as_ref();
         merge_target.is_some_and(|merge_target| match &merge_target.start {
@@ -336,7 +341,8 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// The target can never commit: the freeze may end.
+    /// Rolls back a freeze that the target can never commit. A follower forwards the report to its
+    /// leader.
     pub(super) fn on_declined(&mut self, prepared: EntryId, run: &mut Run<'_, S::Reply>) {
         let is_news =
             self.freeze().is_some_and(|it| it.prepared == prepared) && self.life.takes_part();
@@ -353,13 +359,13 @@ impl<S: StateMachine> Replica<S> {
         } else if !self.is_verdict_pending() && self.transfer.is_none() {
             let rollback = AdminCommand::RollbackMerge { prepared };
             let epoch = self.region.epoch;
-            // Refused it is tried again: the target is asked every few ticks.
+            // A rejected proposal is retried, because the target is queried every few ticks.
             self.merging.proposed_verdict = self.propose_command(epoch, &rollback, run).ok();
         }
     }
 
-    /// Told to go. A frozen one asks first whether its target here has yet to absorb it; one that the
-    /// target waits for does not go.
+    /// Returns whether a request to leave must be deferred. A frozen peer first asks whether its
+    /// local target still has to absorb it, and a peer that the target is waiting for stays.
     pub(super) fn leaves_only_unneeded(&mut self) -> bool {
         let merge_target = self.freeze().map(Freeze::merge_target);
         let is_frozen = merge_target.is_some();
@@ -367,12 +373,13 @@ impl<S: StateMachine> Replica<S> {
         is_frozen || self.is_awaited_by_target()
     }
 
-    /// Whether the target stands before its merge until this peer has stopped.
+    /// Returns whether the target's apply is blocked until this peer stops.
     pub(super) fn is_awaited_by_target(&self) -> bool {
         self.merging.wanted.is_some()
     }
 
-    /// The target has committed the merge, which proves the freeze to be committed.
+    /// Handles the target's request to stop. The target has committed the merge, which proves that
+    /// the freeze is committed.
     pub(crate) fn on_stop_source(&mut self, target: GroupId, peer: PeerId, prepared: EntryId) {
         self.resume();
         self.merging.wanted = Some(Wanted {
@@ -385,7 +392,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Stops, if the target wants it and all of the log is applied.
+    /// Stops the peer if the target requested it and the log is applied up to the freeze.
     pub(crate) fn stop_if_wanted(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some(wanted) = self.merging.wanted else {
             return;
@@ -411,7 +418,7 @@ impl<S: StateMachine> Replica<S> {
                 return Some(SourceStopped::Applied);
             }
             Life::Damaged(_) | Life::Removing(_) | Life::PendingRemoval => {
-                return Some(SourceStopped::Never("it is damaged or on its way out"));
+                return Some(SourceStopped::Never("it is damaged or being removed"));
             }
             Life::Active => self.offered.is_none(),
             Life::Creating(_)
@@ -422,7 +429,7 @@ impl<S: StateMachine> Replica<S> {
             | Life::Stopped(Stop::ForSnapshot) => false,
         };
         if self.peer.id != wanted.peer {
-            return Some(SourceStopped::Never("another peer of it lives here"));
+            return Some(SourceStopped::Never("its local peer has another id"));
         }
         if !may_stop || self.applied.index < wanted.prepared.index {
             return None;
@@ -430,11 +437,11 @@ impl<S: StateMachine> Replica<S> {
         let named = (wanted.target, wanted.prepared);
         match self.freeze().map(|it| (it.target, it.prepared)) {
             Some(frozen) if frozen == named => Some(SourceStopped::Applied),
-            _ => Some(SourceStopped::Never("it is not frozen for this")),
+            _ => Some(SourceStopped::Never("it is not frozen for this merge")),
         }
     }
 
-    /// The target gets a snapshot of what came of the merge.
+    /// Handles a request to stop because the target is receiving a snapshot of the merged region.
     pub(crate) fn on_stop_for_snapshot(&mut self, target: GroupId, run: &mut Run<'_, S::Reply>) {
         let is_busy =
             !self.life.may_stop() || self.offered.is_some() || self.merging.arriving.is_some();
@@ -444,7 +451,7 @@ impl<S: StateMachine> Replica<S> {
             run.effects.flush = true;
             SourceStopped::Busy
         } else {
-            // It will be asked again, should the snapshot not be taken.
+            // The target repeats its stop request if it does not install the snapshot.
             self.merging.wanted = None;
             if self.life.stopped().is_none() {
                 self.become_stopped(Stop::ForSnapshot);
@@ -464,15 +471,15 @@ impl<S: StateMachine> Replica<S> {
         self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
     }
 
-    /// The installation it was to die with does not come about.
+    /// Resumes a peer that stopped for a snapshot that will not be installed.
     pub(crate) fn resume(&mut self) {
         if self.life.stopped() == Some(Stop::ForSnapshot) {
             self.become_resumed();
         }
     }
 
-    /// The target here was removed, or is damaged, before it absorbed this peer. The group is merged
-    /// elsewhere, so this peer is stale, and placement will have it removed.
+    /// Handles the removal of, or damage to, the local target before it absorbed this peer. The
+    /// group is merged on other stores, so this peer is stale and placement will remove it.
     pub(crate) fn on_target_gone(&mut self, run: &mut Run<'_, S::Reply>) {
         self.merging.wanted = None;
         let stopped = self.life.stopped();
@@ -487,7 +494,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// What is recorded of it when it dies.
+    /// Returns the tombstone to log when this peer is destroyed.
     pub(super) fn tombstone(&self, merged_into: Option<MergeTarget>) -> TombstoneRecord {
         TombstoneRecord {
             peer: self.peer,
@@ -497,7 +504,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The region that has absorbed this one, of which the target, or a restart, tells.
+    /// Returns the region that has absorbed this one, as reported by the target or found at
+    /// restart.
     pub(super) fn merge_target(&self) -> Option<MergeTarget> {
         match &self.state.as_ref()?.merges.phase {
             MergePhase::Merged { into } => Some(into.clone()),
@@ -508,12 +516,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// It dies beside the record of its target's installation, or because its target has it.
+    /// Returns whether this source has stopped, so that its target's merge or installation may
+    /// destroy it.
     pub(crate) fn may_be_taken_over(&self) -> bool {
         self.life.stopped().is_some()
     }
 
-    /// What is known of a merge that names `target`: this region, or one that it has absorbed.
+    /// Returns the status of a merge into `target`, which is this region or one that it has
+    /// absorbed.
     pub(crate) fn merge_status_of(
         &self,
         source: GroupId,
@@ -529,5 +539,6 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// After so many times its patience a leader asks its target to decline, though all peers are ready.
+/// The multiple of `merge_patience_ticks` after which a leader asks its target to decline, even if
+/// all peers are caught up.
 const PATIENCES_MAX: u32 = 4;

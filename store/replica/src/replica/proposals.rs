@@ -1,4 +1,4 @@
-//! Requests before they are in the log: who may propose and read.
+//! Admission of proposals, reads and administrative requests, before they reach the log.
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{PeerId, ProposeError, ReadError, Role, Term};
@@ -99,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Asks the quorum once for all reads of this run.
+    /// Requests one read index for all reads of this run.
     pub(super) fn ask_reads(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some((id, reads)) = self.requests.take_new_reads() else {
             return;
@@ -164,7 +164,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(command)
     }
 
-    /// What every request of a leader has to pass.
+    /// Runs the checks common to all requests to a leader.
     fn admit(
         &self,
         peer: Option<PeerId>,
@@ -210,14 +210,14 @@ impl<S: StateMachine> Replica<S> {
             return Err(busy(run.config, BusyReason::Transferring));
         }
         if !matches!(command, AdminCommand::Open | AdminCommand::Check { .. }) {
-            let problem = "what decides a merge is proposed by the regions themselves";
+            let problem = "only the merging regions may propose a merge's outcome";
             return Err(Refusal::Malformed { problem });
         }
         self.check_version(Some(epoch))?;
         self.propose_command(epoch, command, run)
     }
 
-    /// Puts a command of the driver into the log, as its leader.
+    /// Proposes one of the driver's commands.
     pub(super) fn propose_command(
         &mut self,
         epoch: RegionEpoch,

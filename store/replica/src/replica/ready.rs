@@ -1,4 +1,5 @@
-//! From the core's `Ready` to effects: what leaves at once, what leaves with the record.
+//! Converts the core's `Ready` into effects, separating immediate messages from those that wait for
+//! a log write.
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{LeadershipChange, LogIndex, Message, Ready, Role};
@@ -13,8 +14,8 @@ use crate::outcome::{Answer, Outcome, ReadGrant};
 use crate::run::{Awaiting, Durable, Run};
 
 impl<S: StateMachine> Replica<S> {
-    /// Ends the group's part of a run: everything that follows from the events is worked out. May
-    /// be called again in the same run, when the children of a split have turned out to be ready.
+    /// Finishes the group's part of a run by producing all effects of its events. It may be called
+    /// again in the same run, once the children of a split are ready.
     pub(crate) fn finish(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.life.takes_part() {
             return;
@@ -45,7 +46,7 @@ impl<S: StateMachine> Replica<S> {
         self.note_waking(run);
     }
 
-    /// The run's batch is complete: from the next one on it is read from the engine.
+    /// Clears per-run state. Later runs read this run's writes from the engine.
     pub(crate) fn end_run(&mut self) {
         self.overlay.clear();
         self.is_being_checked = false;
@@ -152,8 +153,9 @@ impl<S: StateMachine> Replica<S> {
         self.announce_leader(run);
     }
 
-    /// Tells the store who leads. A peer that waits for its first snapshot is known to the store by this
-    /// alone, and has to be known: its region may go on without it.
+    /// Announces the leader to the store. For a peer that is waiting for its first snapshot, this
+    /// is the store's only notice of the peer. The store needs it, because the region may continue
+    /// without that peer.
     pub(super) fn announce_leader(&self, run: &mut Run<'_, S::Reply>) {
         if self.life.is_recorded() {
             run.announce(RegionChange::Leader {
@@ -166,7 +168,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Reads whose index is applied go, if the range is still the one they meant.
+    /// Releases the reads whose index is applied, or rejects them if the region's range has changed
+    /// or it is frozen.
     fn release_reads(&mut self, run: &mut Run<'_, S::Reply>) {
         if self.life.install().is_some() {
             return;
@@ -193,8 +196,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Tells the world of readers what the lease is worth now. While a transfer is under way it is
-    /// worth nothing, from the moment it was asked for.
+    /// Publishes the current lease to readers. There is no lease from the moment a transfer is
+    /// requested until it ends.
     fn publish_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         let may_serve = self.is_leader()
             && self.life.may_serve()

@@ -1,4 +1,4 @@
-//! What reaches one group from outside: messages, time, answers of the shell.
+//! Handles a group's external input: messages, ticks and results from the shell.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::region::{Peer, RegionEpoch, StoreId};
 use crate::run::Run;
 
 impl<S: StateMachine> Replica<S> {
-    /// A message whose envelope names this peer.
+    /// Handles a message addressed to this peer.
     pub(crate) fn on_message(&mut self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         let (group, from) = (self.group, message.from);
         if let Err(reason) = self.take_message(message, run) {
@@ -33,7 +33,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.life.answers() {
             return Err(DropReason::OutOfService);
         }
-        // Also for a damaged peer: that it is replaced and removed is what it waits for.
+        // A damaged peer handles this too, because it is waiting to be replaced and removed.
         if let PeerBody::Gone = message.body {
             return self.on_gone(&message);
         }
@@ -45,7 +45,7 @@ impl<S: StateMachine> Replica<S> {
             if let PeerBody::Hibernation(HibernationMessage::Wake) = message.body {
                 self.on_rest(message.from, HibernationMessage::Wake, run);
             }
-            // It is somebody to ask.
+            // Remember the sender as a target for membership probes.
             self.remember(message.from);
             return Err(DropReason::OutOfService);
         }
@@ -60,7 +60,7 @@ impl<S: StateMachine> Replica<S> {
                 return Err(DropReason::NotMember);
             }
             self.pass_on(&message, run);
-            // Its vote may be needed, and so may be its questions for one.
+            // Drop only probes. The removed peer's votes and vote requests may still be needed.
             if let PeerBody::Probe | PeerBody::AskedBy(_) = message.body {
                 return Err(DropReason::NotMember);
             }
@@ -97,8 +97,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Somebody with a newer membership says that this peer is not in it. Ids are never used
-    /// again, so that is final.
+    /// Handles a dismissal from a peer with a newer membership. Peer ids are never reused, so the
+    /// removal is final.
     fn on_gone(&mut self, message: &PeerMessage) -> Result<(), DropReason> {
         let here = self.epoch().conf_ver;
         let knows = self.state.is_some() && self.region.peer(self.peer.id).is_none();
@@ -112,16 +112,17 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Whether a peer was a member once and, as applied here, is not any more. The epoch is that of
-    /// whoever mentions it.
+    /// Returns whether `peer` was a member and has been removed, according to the locally applied
+    /// state. `epoch` is that of the message that names the peer.
     fn knows_removed(&self, peer: Peer, epoch: RegionEpoch) -> bool {
         self.state.is_some()
             && self.region.peer(peer.id).is_none()
             && epoch.conf_ver <= self.region.epoch.conf_ver
     }
 
-    /// A removed peer that campaigns or asks may know none of those who can dismiss it: whoever leads
-    /// now may have been a learner in its time, or nobody. So a follower tells its leader.
+    /// Reports a removed peer's probe or vote request to the leader. The removed peer may not know
+    /// the current leader, which may have been a learner or not yet a member at the time of the
+    /// removal.
     fn pass_on(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
         let asks = match &message.body {
             PeerBody::Probe => true,
@@ -140,7 +141,8 @@ impl<S: StateMachine> Replica<S> {
 
     fn check_content(&self, raft: &Message, run: &Run<'_, S::Reply>) -> Result<(), DropReason> {
         match &raft.body {
-            // Its data did not come along: only the shell's receiver may hand in snapshots.
+            // The snapshot's data is missing. Only the shell's snapshot receiver may deliver
+            // snapshots.
             MessageBody::Snapshot(_) => Err(DropReason::Misaddressed),
             MessageBody::Append(append)
                 if !append.entries.is_empty()
@@ -156,7 +158,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Keeps the address of a peer that the region (as applied here) does not name.
+    /// Remembers the address of a peer that is not in the locally applied region.
     pub(super) fn remember(&mut self, peer: Peer) {
         if self.region.peer(peer.id).is_some() {
             self.non_members.remove(&peer.id);
@@ -203,8 +205,9 @@ impl<S: StateMachine> Replica<S> {
         self.maybe_hibernate(run);
     }
 
-    /// Who cannot campaign would never learn that it was removed while away, or that the word of it
-    /// was lost. So it asks.
+    /// Periodically asks the other peers whether this peer was removed. A peer that cannot campaign
+    /// would otherwise never learn of a removal that happened while it was down, or whose dismissal
+    /// was lost.
     fn probe_membership(&mut self, run: &mut Run<'_, S::Reply>) {
         let own = self.region.peer(self.peer.id);
         let is_voter = self.state.is_some() && own.is_some_and(|own| own.role.votes());
@@ -263,7 +266,8 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         if let Some(state) = self.state.clone().filter(|_| is_founder) {
-            // Only now: an engine that knows the group while the log does not would be a riddle.
+            // Write only after the birth is durable, so that the engine never has a group unknown
+            // to the log.
             self.write_applied(run);
             run.announce(RegionChange::Region {
                 peer: self.peer.id,
@@ -312,7 +316,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The transport lost its connection to a store.
+    /// Reports to the core that the transport lost its connection to `store`.
     pub(crate) fn on_store_unreachable(&mut self, store: StoreId) {
         if self.life.is_damaged() {
             return;
@@ -326,9 +330,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The leader's store is dead. This group's turn comes after `wait`, and its peers take turns.
-    /// Nobody is sent to that leader any more, but what was promised to it holds: the core waits
-    /// that out.
+    /// Schedules a campaign because the leader's store is dead. The group starts after `wait`, and
+    /// its peers take turns. Clients are not redirected to that leader again, but its vote holds
+    /// still apply and the core waits for them to expire.
     pub(crate) fn on_leader_dead(
         &mut self,
         wait: Duration,
@@ -351,7 +355,8 @@ impl<S: StateMachine> Replica<S> {
         self.campaign_at = Some(run.now + wait + run.config.tick * turn_ticks);
     }
 
-    /// The LSM is durable up to here: cut the log behind what nobody needs.
+    /// Records that the LSM is durable up to `flushed`, and compacts the log entries that no peer
+    /// needs.
     pub(crate) fn on_flushed(&mut self, flushed: LogIndex, run: &mut Run<'_, S::Reply>) {
         self.log.flushed = self.log.flushed.max(flushed);
         self.destroy_absorbed(run);
@@ -380,7 +385,7 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// The engine has cut the log by itself.
+    /// Records that the engine compacted the log on its own.
     pub(crate) fn on_log_cut(&mut self, upto: EntryId) {
         let is_news = upto.index > self.log.truncated.index && upto.index <= self.applied.index;
         if is_news && !self.life.is_damaged() && self.life.install().is_none() {

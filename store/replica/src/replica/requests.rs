@@ -1,4 +1,4 @@
-//! Who waits for what in one group. Each waiter leaves exactly once, with an answer.
+//! The pending requests of one group. Each is removed exactly once, to be answered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tinykv_raft::{EntryId, LogIndex, ReadId, Term};
 use crate::outcome::WaiterId;
 use crate::region::RegionEpoch;
 
-/// A command in the log whose outcome somebody waits for.
+/// The waiter of a proposed command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Proposed {
     pub(super) waiter: WaiterId,
@@ -24,13 +24,13 @@ pub(super) struct Reading {
     pub(super) deadline: Duration,
 }
 
-/// All open requests of a group. Bounded by [`crate::ShardConfig::waiters_max`].
+/// All pending requests of a group. Bounded by [`crate::ShardConfig::waiters_max`].
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// By place in the log. Two terms may stand at one index: an entry that was overwritten here
-    /// waits for what is committed there.
+    /// Proposals by log position. One index may appear with two terms, because a locally
+    /// overwritten proposal waits until some entry is committed at its index.
     proposed: BTreeMap<(LogIndex, Term), Proposed>,
-    /// Arrived in this run; one question to the quorum serves them all.
+    /// The reads that arrived in this run. They share one read index request.
     reads_new: Vec<Reading>,
     reads_asked: BTreeMap<ReadId, Vec<Reading>>,
     reads_confirmed: BTreeMap<LogIndex, Vec<Reading>>,
@@ -51,7 +51,8 @@ impl Requests {
         assert!(previous.is_none(), "entry {entry} was proposed twice");
     }
 
-    /// An entry was applied: its own waiter, and those whose entries lost that place to it.
+    /// Removes the waiters decided by an applied entry. Returns the entry's own waiter and the
+    /// waiters that it superseded.
     pub(super) fn take_applied(&mut self, entry: EntryId) -> (Option<Proposed>, Vec<Proposed>) {
         let mut own = None;
         let mut superseded = Vec::new();
@@ -71,7 +72,7 @@ impl Requests {
         (own, superseded)
     }
 
-    /// All proposals up to an index: a snapshot jumped over them.
+    /// Removes and returns all proposals up to `upto`, which a snapshot has skipped.
     pub(super) fn take_skipped(&mut self, upto: LogIndex) -> Vec<Proposed> {
         let keep = self.proposed.split_off(&(upto.next(), Term(0)));
         std::mem::replace(&mut self.proposed, keep)
@@ -83,7 +84,7 @@ impl Requests {
         self.reads_new.push(read);
     }
 
-    /// The reads of this run under a new name, if there are any.
+    /// Removes this run's reads, if any, and returns them with a new read id.
     pub(super) fn take_new_reads(&mut self) -> Option<(ReadId, Vec<Reading>)> {
         if self.reads_new.is_empty() {
             return None;
@@ -106,7 +107,7 @@ impl Requests {
         self.reads_asked.remove(&id).unwrap_or_default()
     }
 
-    /// Reads that may be served from a state that has applied this index.
+    /// Removes and returns the reads that can be served at index `applied`.
     pub(super) fn take_ready_reads(&mut self, applied: LogIndex) -> Vec<(LogIndex, Reading)> {
         let keep = self.reads_confirmed.split_off(&applied.next());
         let ready = std::mem::replace(&mut self.reads_confirmed, keep);
@@ -116,7 +117,7 @@ impl Requests {
         ready.into_iter().flat_map(each).collect()
     }
 
-    /// Everybody whose deadline has passed.
+    /// Removes and returns the requests whose deadline has passed.
     pub(super) fn take_expired(&mut self, now: Duration) -> (Vec<Proposed>, Vec<Reading>) {
         let mut proposed = Vec::new();
         self.proposed.retain(|_, waiting| {
@@ -144,7 +145,7 @@ impl Requests {
         (proposed, reads)
     }
 
-    /// Everybody who wants to read.
+    /// Removes and returns all reads.
     pub(super) fn take_reads(&mut self) -> Vec<Reading> {
         let mut reads = std::mem::take(&mut self.reads_new);
         let asked = std::mem::take(&mut self.reads_asked);
@@ -154,7 +155,7 @@ impl Requests {
         reads
     }
 
-    /// Everybody.
+    /// Removes and returns all requests.
     pub(super) fn take_all(&mut self) -> (Vec<Proposed>, Vec<Reading>) {
         let proposed = std::mem::take(&mut self.proposed).into_values().collect();
         (proposed, self.take_reads())

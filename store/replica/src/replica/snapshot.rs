@@ -1,4 +1,4 @@
-//! Snapshots, as states: being sent, being received, being installed.
+//! Sending, receiving and installing snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::region::Region;
 use crate::run::{Durable, Run};
 
 impl<S: StateMachine> Replica<S> {
-    /// Asks the shell for the snapshots that the core wants sent, as of what this run applied.
+    /// Asks the shell to send the snapshots that the core requested, as of this run's applied
+    /// index.
     pub(super) fn send_snapshots(&mut self, run: &mut Run<'_, S::Reply>) {
         for request in std::mem::take(&mut self.snapshots_wanted) {
             let (Some(state), Some(to)) = (self.state.clone(), self.find_peer(request.to)) else {
@@ -74,8 +75,8 @@ impl<S: StateMachine> Replica<S> {
         self.raft.on_snapshot_status(to, result);
     }
 
-    /// Claims the keys of a snapshot's region, beside those whose data it replaces.
-    /// `sources` die with its installation.
+    /// Claims the keys of a snapshot's region, together with the keys whose data it replaces. The
+    /// installation destroys `sources`, so their ranges do not conflict.
     pub(crate) fn claim_for(
         &self,
         region: &Region,
@@ -83,7 +84,7 @@ impl<S: StateMachine> Replica<S> {
         range_owners: &RangeOwners,
     ) -> Result<(), GroupId> {
         if self.life.install().is_some() || self.offered.is_some() {
-            // It will be refused, and what the other one claimed stays claimed.
+            // This snapshot will be rejected. Keep the claim of the earlier one.
             return Ok(());
         }
         let mut range = region.range();
@@ -97,28 +98,28 @@ impl<S: StateMachine> Replica<S> {
         range_owners.claim_beside(self.group, &range, &dying)
     }
 
-    /// What was not wanted claims nothing.
+    /// Resets the claim to the current region if the snapshot was rejected.
     pub(crate) fn settle_claim(&self, range_owners: &RangeOwners) {
         let is_idle = self.offered.is_none() && self.life.install().is_none();
         let region = self.region().filter(|_| is_idle);
         range_owners.hold(region.map(|region| (self.group, region.range())));
     }
 
-    /// A peer without a region follows what its leader tells of it, as far as nobody else is in the
-    /// way.
+    /// Updates the claim of a peer without a region to the range in its leader's message, unless
+    /// another group holds some of those keys.
     pub(crate) fn hear_range(&self, message: &PeerMessage, range_owners: &RangeOwners) {
         if let Some(range) = &message.range
             && self.state.is_none()
             && self.offered.is_none()
             && self.life.install().is_none()
         {
-            // Refused, it keeps what it has; its snapshot will be refused, too.
+            // On conflict, the peer keeps its current claim, and its snapshot will be rejected too.
             let _unchanged = range_owners.claim(self.group, range);
         }
     }
 
-    /// Offers a received snapshot to the core. Whether it is wanted shows in the next Ready.
-    /// `sources` were absorbed by its region and have stopped here; they die with its installation.
+    /// Offers a received snapshot to the core, whose next Ready shows whether it is accepted.
+    /// `sources` are the stopped local peers of absorbed regions, which the installation destroys.
     pub(crate) fn on_snapshot_received(
         &mut self,
         received: ReceivedSnapshot,
@@ -147,7 +148,7 @@ impl<S: StateMachine> Replica<S> {
         run.drop_message(group, from, reason);
     }
 
-    /// Whether a snapshot could be taken now.
+    /// Checks whether the peer can currently accept a snapshot.
     pub(crate) fn admit_snapshot(&self, run: &mut Run<'_, S::Reply>) -> Result<(), DropReason> {
         if !self.life.takes_part() {
             return Err(DropReason::OutOfService);
@@ -194,7 +195,7 @@ impl<S: StateMachine> Replica<S> {
             .map_err(DropReason::Refused)
     }
 
-    /// The core did not want it.
+    /// Discards an offered snapshot that the core did not accept, and resumes its sources.
     pub(super) fn discard_offer(&mut self, run: &mut Run<'_, S::Reply>) {
         if let Some(offer) = self.offered.take() {
             run.effects.snapshot_discards.push(offer.handle);
@@ -202,7 +203,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The core wants the offered snapshot: record that, then have it ingested.
+    /// Logs the start of installing a snapshot that the core accepted. The ingest follows once the
+    /// record is durable.
     pub(super) fn begin_install(
         &mut self,
         metadata: SnapshotMetadata,
@@ -214,8 +216,8 @@ impl<S: StateMachine> Replica<S> {
             .expect("the core installs only what was offered");
         let before = self.region().cloned();
         if before.is_some() {
-            // Nobody reads here from now on: the keys may be dropped, or be another region's, before
-            // the new state is in force.
+            // Stop serving reads, because the keys may be dropped or given to another region before
+            // the new state takes effect.
             run.announce(RegionChange::Gone {
                 group: self.group,
                 peer: self.peer.id,
@@ -232,7 +234,8 @@ impl<S: StateMachine> Replica<S> {
             after: offer.state.clone(),
             absorbed: absorbed.clone(),
         };
-        // One batch: whoever restarts finds the installation under way and its sources dead, or neither.
+        // Use one batch, so that a restart finds both the installation and its sources' tombstones,
+        // or neither.
         for (source, tombstone) in &offer.sources {
             run.record(Record::Tombstone {
                 group: *source,
@@ -269,7 +272,7 @@ impl<S: StateMachine> Replica<S> {
         })));
     }
 
-    /// The record is durable: now the data may be replaced.
+    /// Starts replacing the data once the `Installing` record is durable.
     pub(crate) fn on_installing_durable(&mut self, snapshot: EntryId, run: &mut Run<'_, S::Reply>) {
         let is_it = |install: &&mut Install| install.metadata.last == snapshot;
         if let Some(install) = self.life.install_mut().filter(is_it) {
@@ -281,7 +284,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Asks again, if the shell could not start.
+    /// Retries an installation that the shell could not start.
     pub(super) fn retry_install(&mut self, run: &mut Run<'_, S::Reply>) {
         let install = self.life.install();
         if install.is_some_and(|install| install.stage == InstallStage::Refused) {
@@ -326,7 +329,8 @@ impl<S: StateMachine> Replica<S> {
             return;
         };
         if let Err(error) = result {
-            // Nobody works on it any more: a damaged peer can be destroyed.
+            // The shell has stopped working on the installation, so a damaged peer can be
+            // destroyed.
             install.stage = InstallStage::Refused;
             if is_damaged {
                 self.become_(Life::Damaged(Damage::Waiting));

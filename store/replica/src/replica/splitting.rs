@@ -1,6 +1,6 @@
-//! A split as one replica sees it: proposed, prepared, applied; and its other side, the life of a
-//! child until its parent here has applied it. What both mean to each other is the shard's part
-//! (`shard/splitting.rs`), where the reasoning stands.
+//! One replica's part in a split: proposing, preparing and applying it as the parent, and waiting
+//! for the local parent as a child. `shard/splitting.rs` connects parents with children and
+//! explains the protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,18 +28,18 @@ use crate::split::{SplitIds, parts_of};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProposedSplit {
     entry: EntryId,
-    /// What the lease was worth when the split was proposed.
+    /// The lease's expiry time when the split was proposed.
     lease_until: Option<Duration>,
 }
 
-/// A committed split that is valid here and waits for the births of its children.
+/// A committed, valid split that is waiting for its children to be created.
 #[derive(Debug)]
 pub(super) struct Splitting {
     entry: EntryId,
-    /// The region afterwards.
+    /// The parent region after the split.
     left: Region,
     children: Vec<Arc<RegionState>>,
-    /// Whether all births are durable and the children stand ready.
+    /// Whether all birth records are durable and the children are ready.
     is_ready: bool,
 }
 
@@ -61,7 +61,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(entry)
     }
 
-    /// What a split and every step of a merge ask of the leader that proposes them.
+    /// Checks the preconditions for proposing a split or any step of a merge.
     pub(super) fn admit_reshaping(
         &self,
         epoch: RegionEpoch,
@@ -82,8 +82,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// How far a lease may reach, given a split that is proposed and not applied: whoever has
-    /// applied it counts from its own birth, which came after the proposal.
+    /// Returns the cap on the lease's expiry while a split is proposed but not applied. The cap is
+    /// safe because each child's vote hold starts at its creation, which follows the proposal.
     pub(super) fn lease_limit(&mut self) -> Option<Option<Duration>> {
         let split = self.proposed_split?;
         if planted(Mutant::ParentLeaseKeptInSplit) {
@@ -104,7 +104,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A committed split: refused, or parked until the children are born, or carried out.
+    /// Applies a committed split: rejects it, parks it until the children are created, or executes
+    /// it.
     pub(super) fn apply_split(
         &mut self,
         entry: EntryId,
@@ -159,7 +160,7 @@ impl<S: StateMachine> Replica<S> {
             region: splitting.left,
             ..state.as_ref().clone()
         };
-        // Before anything of this run can tell of the split, nobody reads the right part here.
+        // Revoke the lease on the right part before any effect of this run can reveal the split.
         self.void_lease(run);
         run.effects.leases.retain(|cell| cell.group != self.group);
         self.change_state(state, run);
@@ -172,12 +173,12 @@ impl<S: StateMachine> Replica<S> {
         )
     }
 
-    /// Whether apply stands before a split whose children are not all ready.
+    /// Returns whether apply is blocked on a split whose children are not all ready.
     pub(super) fn awaits_children(&self) -> bool {
         self.splitting.as_ref().is_some_and(|it| !it.is_ready)
     }
 
-    /// The children that the next entry to be applied brings into the world.
+    /// Returns the split that apply is blocked on, with the children that it creates.
     pub(crate) fn split_prepared(&self) -> Option<(SplitPoint, Vec<Arc<RegionState>>)> {
         let splitting = self.splitting.as_ref().filter(|it| !it.is_ready)?;
         if !self.life.may_apply() {
@@ -191,18 +192,19 @@ impl<S: StateMachine> Replica<S> {
         Some((point, splitting.children.clone()))
     }
 
-    /// From now on there are children who wait for this replica to apply up to `index`: it takes
-    /// no snapshot and does not leave before it has.
+    /// Records that other local groups depend on this replica applying up to `index`. Until it has,
+    /// it accepts no snapshot and is not removed.
     pub(crate) fn owe_children(&mut self, index: LogIndex) {
         self.split_floor = self.split_floor.max(index);
     }
 
-    /// Whether it has not applied so far: now, or after a restart that finds it whole again.
+    /// Returns whether the replica has yet to apply `index`. A damaged replica may still do so
+    /// after a restart that finds it intact.
     pub(crate) fn lags_behind(&self, index: LogIndex) -> bool {
         self.applied.index < index
     }
 
-    /// Whether it will apply so far as long as this process lives.
+    /// Returns whether the replica has yet to apply `index` and can do so without a restart.
     pub(crate) fn has_yet_to_apply(&self, index: LogIndex) -> bool {
         !self.life.is_damaged() && self.lags_behind(index)
     }
@@ -211,18 +213,17 @@ impl<S: StateMachine> Replica<S> {
         self.applied.index < self.split_floor
     }
 
-    /// All children are ready: the split is applied in this run.
+    /// Lets the split be applied in this run, because all children are ready.
     pub(crate) fn proceed_with_split(&mut self) {
         if let Some(splitting) = &mut self.splitting {
             splitting.is_ready = true;
         }
     }
 
-    /// Whether a crash now would leave the splits of this replica as they are: its own birth in one,
-    /// and those in which it is the parent. Until then it takes no snapshot. An installation
-    /// is done again after a crash as soon as it is in the log: a child's would lie under what its
-    /// parent brings back from before the split, and a parent's would jump over what its children
-    /// began with.
+    /// Returns whether this replica's splits are flushed: the one that created it and those in
+    /// which it is the parent. It accepts no snapshot until then, because a logged installation is
+    /// redone after a crash. The parent's replay from before the split would overwrite a child's
+    /// snapshot, and a parent's snapshot would skip its children's initial data.
     pub(super) fn is_split_flushed(&self) -> bool {
         let birth = match self.parent {
             Some(_) => FIRST_ENTRY.index,
@@ -231,13 +232,13 @@ impl<S: StateMachine> Replica<S> {
         self.log.flushed >= self.split_floor.max(birth)
     }
 
-    /// Whether everything that the split of a child needs from this log is flushed.
+    /// Returns whether all applied entries that the children depend on are flushed.
     pub(crate) fn may_be_destroyed(&self) -> bool {
         self.log.flushed >= self.split_floor.min(self.applied.index)
     }
 
-    /// A child whose parent here is about to apply the split. Its birth is recorded in this run;
-    /// all the rest waits for [`Replica::wake`].
+    /// Creates a child whose local parent is about to apply the split. Its birth record is logged
+    /// in this run, and it stays inactive until [`Replica::wake`].
     pub(crate) fn create_by_split(
         birth: Birth,
         parent: SplitPoint,
@@ -255,8 +256,9 @@ impl<S: StateMachine> Replica<S> {
         self.parent
     }
 
-    /// The parent applies the split in this run: the child's first state goes into the same batch,
-    /// and its life begins. It reads nothing in this run, for the batch is not visible yet.
+    /// Activates the child in the run in which its parent applies the split. The child's first
+    /// state goes into the same batch. It applies nothing in this run, because the batch is not
+    /// visible yet.
     pub(crate) fn wake(&mut self, beside_leader: bool, run: &mut Run<'_, S::Reply>) {
         self.become_(Life::Initializing);
         self.is_state_dirty = true;
@@ -278,14 +280,15 @@ impl<S: StateMachine> Replica<S> {
         self.campaign_beside_leader(run);
     }
 
-    /// The batch of the run in which it woke is written.
+    /// Lets the child apply entries, once the batch that activated it is written.
     pub(crate) fn begin_to_read(&mut self) {
         if matches!(self.life, Life::Initializing) {
             self.become_(Life::Active);
         }
     }
 
-    /// Again and again until somebody leads: the others are born a moment later.
+    /// Repeats the child's early campaign until there is a leader, because its other peers are
+    /// created slightly later.
     pub(super) fn campaign_beside_leader(&mut self, run: &Run<'_, S::Reply>) {
         if !self.campaigns_first {
             return;
@@ -298,13 +301,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The parent will never apply the split.
+    /// Marks the child as damaged, because its parent will never apply the split.
     pub(crate) fn fail_waiting(&mut self, parent: GroupId, run: &mut Run<'_, S::Reply>) {
         let error = format!("its parent here, group {parent}, cannot apply the split any more");
         self.on_damage(ReadError(error), run);
     }
 }
 
-/// Ticks for which the peer beside the parent's leader campaigns first; after that it is a voter like
-/// the others.
+/// Ticks for which the child on the store of the parent's leader campaigns early. Afterwards it is
+/// an ordinary voter.
 const CAMPAIGN_FIRST_TICKS: u32 = 20;

@@ -1,4 +1,4 @@
-//! A picture of a group, for heartbeats, status pages and tests.
+//! A group's status, for heartbeats, status pages and tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,34 +11,35 @@ use crate::config::ShardConfig;
 use crate::machine::StateMachine;
 use crate::region::{Peer, RegionEpoch, RegionState};
 
-/// A picture of a group.
+/// A copy of a group's current status.
 #[derive(Clone, Debug)]
 pub struct GroupStatus {
-    /// The peer that lives here.
+    /// The local peer.
     pub peer: Peer,
     /// The region; `None` while the peer waits for its first snapshot.
     pub state: Option<Arc<RegionState>>,
-    /// The newest epoch at which this peer is known to have been a member: of the region, or, while
-    /// that is not known, of the message that called the peer into life.
+    /// The newest epoch at which this peer is known to have been a member. It is the region's epoch
+    /// or, while the region is unknown, that of the message that created the peer.
     pub epoch: RegionEpoch,
-    /// The first key of its region at that epoch. Only a merge takes it from the region.
+    /// The region's first key at that epoch. Only a merge can take this key from the region.
     pub start: Bytes,
     /// The last applied entry.
     pub applied: EntryId,
-    /// The Raft core's own picture: role, leader, term, and, of a leader, how far its peers are.
+    /// The Raft core's status: role, leader, term and, on a leader, the peers' progress.
     pub raft: Status,
-    /// Of a leader: peers that are not caught up (no log in common yet, being sent a snapshot, or
-    /// too far behind); a learner in here cannot be promoted.
+    /// On a leader, the peers that are not caught up: still being probed, receiving a snapshot, or
+    /// too far behind. A learner in this list cannot be promoted.
     pub pending_peers: Vec<PeerId>,
-    /// Of a leader: each other peer, and how long it has been silent.
+    /// On a leader, each other peer and the time since its last message.
     pub silent: Vec<(PeerId, Duration)>,
-    /// Approximate bytes of log appended since the start and kept.
+    /// Approximate bytes of log that were appended since the process started and are not yet
+    /// compacted.
     pub log_bytes: u64,
-    /// Requests that wait for an answer.
+    /// The number of pending requests.
     pub waiters: usize,
-    /// Found damaged: it takes no part.
+    /// Whether the peer is damaged and does not participate.
     pub damaged: bool,
-    /// It sleeps: until it wakes nobody is silent for long.
+    /// Whether the peer is hibernating. While it is, all times in `silent` are zero.
     pub hibernating: bool,
 }
 
@@ -46,7 +47,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn status(&self, now: Duration, config: &ShardConfig) -> GroupStatus {
         let mut raft = self.raft.status();
         if self.life.stopped().is_some() {
-            // It leads nobody any more.
+            // A stopped merge source does not act as a leader.
             raft.role = Role::Follower;
             raft.leader = None;
         }

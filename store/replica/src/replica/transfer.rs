@@ -1,5 +1,6 @@
-//! Handing leadership over: stop proposing, void the lease, apply and answer what is in flight,
-//! and only then let go. So a transfer under load leaves nobody with an unknown outcome.
+//! Leader transfer. The leader first stops proposing, revokes its lease, and applies and answers
+//! all requests in flight. A transfer under load therefore leaves no request with an unknown
+//! outcome.
 
 use std::time::Duration;
 
@@ -11,27 +12,28 @@ use crate::outcome::{Answer, BusyReason, Doubt, MembershipRefusal, Outcome, Refu
 use crate::region::PeerRole;
 use crate::run::{Run, busy};
 
-/// A transfer under way. As long as there is one, nothing is proposed and no lease is published.
+/// A leader transfer in progress. While it exists, nothing is proposed and no lease is published.
 #[derive(Debug)]
 pub(super) struct Transfer {
     to: PeerId,
-    /// The term that is to end.
+    /// The term in which the transfer began.
     term: Term,
     deadline: Duration,
     waiter: Option<WaiterId>,
-    /// Whether the core was told: everything of the own term is applied and answered.
+    /// Whether the transfer was passed to the core, after all entries of this term were applied and
+    /// answered.
     is_handed: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Hands over to the best voter, if this peer leads and there is one.
+    /// Transfers leadership to the most up-to-date voter, if this peer leads and there is one.
     pub(crate) fn evict(&mut self, deadline: Duration, run: &mut Run<'_, S::Reply>) {
         if self.is_leader() && self.transfer.is_none() && !self.life.is_removing() {
             self.begin_transfer(None, deadline, None, run);
         }
     }
 
-    /// The store wants to lead, or does not.
+    /// Sets the peer's priority for leadership.
     pub(crate) fn set_leader_priority(
         &mut self,
         leader_priority: LeaderPriority,
@@ -42,7 +44,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.raft.set_leader_priority(leader_priority);
         if self.is_leader() && leader_priority == LeaderPriority::Last {
-            // A hibernating peer would hand over to nobody.
+            // A hibernating leader would never start the transfer.
             self.raft.wake(run.now);
         }
     }
@@ -82,7 +84,7 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// Lets go once everything that was proposed is applied and answered.
+    /// Starts the core's transfer once all proposals are applied and answered.
     pub(super) fn hand_over_when_drained(&mut self, run: &mut Run<'_, S::Reply>) {
         let drained = self.applied.index == self.raft.last().index;
         let Some(transfer) = &mut self.transfer else {
@@ -97,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Notices how a transfer ended.
+    /// Detects the end of a transfer and answers its waiter.
     pub(super) fn watch_transfer(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some(transfer) = &self.transfer else {
             return;
@@ -126,7 +128,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The voter with the longest log among those that answer.
+    /// Returns the active voter with the longest log.
     fn best_successor(&self) -> Option<PeerId> {
         let status = self.raft.status();
         let voters = self
@@ -147,7 +149,7 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// Whether it votes now and, if the region is joint, afterwards.
+/// Returns whether the role is a voter that remains one after any joint membership.
 fn will_vote(role: PeerRole) -> bool {
     matches!(role, PeerRole::Voter | PeerRole::IncomingVoter)
 }

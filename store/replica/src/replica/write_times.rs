@@ -1,4 +1,5 @@
-//! A leader times one of its entries at a time, for the [stall detector](crate::stall).
+//! Measures the write latency of one leader entry at a time, for the [stall
+//! detector](crate::stall).
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::machine::StateMachine;
 use crate::run::Run;
 use crate::stall::WriteTimes;
 
-/// An entry of the present leadership that is not durable here yet.
+/// An entry of the current leadership that is not yet durable locally.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TimedEntry {
     index: LogIndex,
@@ -18,7 +19,8 @@ pub(super) struct TimedEntry {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Reports on the timed entry, and times the last entry of this run if no other is timed.
+    /// Reports the timed entry's latency to the stall detector. Starts timing this run's last entry
+    /// if no entry is being timed.
     pub(super) fn time_writes(&mut self, has_appended: bool, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
             self.timed = None;

@@ -1,26 +1,28 @@
-//! When a message may create a peer on this store.
+//! The rules for creating a peer on this store in response to a message.
 //!
-//! A peer begins to live here when a leader that has it among its peers sends it entries, when
-//! somebody born with it in a split asks for its vote, or when a snapshot comes for it. It must not be
-//! dead, its keys must be nobody else's here, and it must be new.
+//! Three messages can create a peer: an append from a leader that lists it as a member, a vote
+//! request from another peer of the same split child, and a snapshot. The peer must not have a
+//! tombstone, no other local group may hold its keys, and it must be new.
 //!
-//! # Who was lost
+//! # Lost peers
 //!
-//! Damage of the log may take every record of a peer, so that this store does not know that it ever
-//! lived, voted and acknowledged; called once more it would do so again, empty (D6). That it
-//! was a voter is no mark of it: a leader that has yet to apply its promotion takes it for a learner.
-//! Its id is one. Ids are never given out twice and rise, so one that is drawn after the damage was found
-//! is above all that lived here before ([`Event::NewPeersFrom`](crate::Event)). Of a store whose log
-//! was ever damaged ([`ShardConfig::log_was_damaged`](crate::ShardConfig)) holds, since each start:
+//! Log damage may erase every record of a peer, so that this store does not know that the peer ever
+//! existed, voted or acknowledged entries. If recreated, it would do so again with an empty state
+//! (D6). The role in a message does not identify such a peer, because a leader that has not applied
+//! its promotion still lists it as a learner. The id does. Ids increase and are never reused, so an
+//! id allocated after the damage was found is higher than that of every earlier local peer
+//! ([`Event::NewPeersFrom`](crate::Event)). If a store's log was ever damaged
+//! ([`ShardConfig::log_was_damaged`](crate::ShardConfig)), these rules apply after each start:
 //!
-//! * Whoever has an id from the drawn one on is new.
-//! * Whoever has a lower one and is not known here may have lived here. It is born damaged, which its
-//!   birth record says, and so is reported and replaced like any damaged peer. Some are hit
-//!   that had not come yet; that costs a snapshot.
-//! * Until an id is drawn, voters count as those that lived, and learners wait.
+//! * A peer whose id is at least the allocated one is new.
+//! * An unknown peer with a lower id may have existed on this store. Its birth record marks it as
+//!   damaged, so it is reported and replaced like any damaged peer. This also affects some peers
+//!   that had simply not been created yet, at the cost of a snapshot.
+//! * Until the id is allocated, voters are assumed to have existed, and learners wait.
 //!
-//! Children that a parent here brings up are not concerned: all that the damage left is damaged and
-//! applies nothing, and the parents that come later are new when their children get their ids.
+//! These rules do not apply to children of a local split. Every parent that the damage affected is
+//! marked as damaged and applies nothing, and later parents are new when their children's ids are
+//! allocated.
 
 use super::Shard;
 use crate::effects::DropReason;
@@ -33,7 +35,7 @@ use crate::run::Run;
 use crate::tombstone::Stage;
 
 impl<S: StateMachine> Shard<S> {
-    /// Creates the peer that a message is for, if that is allowed.
+    /// Creates the peer that a message is addressed to, if that is allowed.
     pub(super) fn create_by_message(
         &mut self,
         message: &PeerMessage,
@@ -50,8 +52,8 @@ impl<S: StateMachine> Shard<S> {
         {
             return Err(DropReason::YoungerPeer);
         }
-        // Whoever may be born here says which keys are its own. They must not be another's: of a
-        // region that has yet to be split, or of one whose data is not gone.
+        // A message that creates a peer must state its range. The range must not overlap a region
+        // that has yet to be split, or one whose data is not yet dropped.
         let Some(range) = &message.range else {
             return Err(DropReason::UnknownGroup);
         };

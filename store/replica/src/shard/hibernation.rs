@@ -1,4 +1,4 @@
-//! Which groups are awake, and which stores those that sleep depend on.
+//! Tracks the groups that are awake and the stores that hibernating groups depend on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::machine::StateMachine;
 use crate::region::StoreId;
 use crate::run::Run;
 
-/// Kept up to date for every group that something happened to.
+/// The shard's hibernation index, updated for every group that a run touched.
 #[derive(Debug, Default)]
 pub(super) struct Sleepers {
     /// Groups that need ticks.
     pub(super) awake: BTreeSet<GroupId>,
-    /// The stores that groups need to know about.
+    /// The stores that each group watches.
     watched: BTreeMap<GroupId, BTreeSet<StoreId>>,
-    /// How many groups watch each store.
+    /// The number of groups that watch each store.
     counts: BTreeMap<StoreId, usize>,
-    /// Whether a store was added or left since the shell was told.
+    /// Whether the set of watched stores changed since it was last reported to the shell.
     is_news: bool,
 }
 
@@ -51,7 +51,7 @@ impl Sleepers {
         }
     }
 
-    /// What the shell has to be told.
+    /// Returns the watched stores if the set changed since the last call.
     pub(super) fn take_news(&mut self) -> Option<Vec<StoreId>> {
         let is_news = std::mem::take(&mut self.is_news);
         is_news.then(|| self.counts.keys().copied().collect())
@@ -59,7 +59,7 @@ impl Sleepers {
 }
 
 impl<S: StateMachine> Shard<S> {
-    /// Something happened to this group, which may be gone.
+    /// Updates the hibernation index for a touched group, which may have been destroyed.
     pub(super) fn note_sleep(&mut self, group: GroupId) {
         let replica = self.replicas.get(&group);
         match replica.is_some_and(|replica| !replica.is_hibernating()) {
@@ -71,7 +71,7 @@ impl<S: StateMachine> Shard<S> {
         self.sleepers.watch(group, watched.unwrap_or_default());
     }
 
-    /// Groups that need no ticks.
+    /// Returns the number of hibernating groups.
     pub fn hibernating(&self) -> usize {
         self.replicas.len() - self.sleepers.awake.len()
     }
@@ -103,7 +103,7 @@ impl<S: StateMachine> Shard<S> {
         self.stagger(&led, store, run);
     }
 
-    /// Groups that lost their leaders together do not all campaign in the same tick.
+    /// Spreads out the campaigns of groups that lost their leaders together.
     fn stagger(&mut self, led: &[GroupId], dead: StoreId, run: &mut Run<'_, S::Reply>) {
         let between = between_campaigns(run.config, led.len());
         for (nth, group) in (0_u32..).zip(led) {

@@ -1,87 +1,98 @@
-//! Merges, as what sources and targets on one store mean to each other.
+//! The merge protocol, and the interaction of sources and targets on one store.
 //!
-//! A *source* becomes a part of its neighbour, the *target*. Both live on the same stores, all their
-//! peers vote. Two logs are involved, so it must be said which of them decides.
+//! A *source* is merged into its neighbour, the *target*. Both have peers on the same stores, and
+//! all their peers are voters. Two logs are involved, so one of them must decide the outcome.
 //!
 //! # The target's log decides
 //!
-//! 1. *Freeze*, in the source's log ([`AdminCommand::PrepareMerge`](crate::AdminCommand)): it names
-//!    the target at one epoch `e`. From the proposal on the source's leader serves no read and accepts
-//!    nothing; once it is applied, every peer refuses all that follows it but the end of the freeze.
-//! 2. *Everybody has it.* The source's leader waits until all of its peers, not just a majority, have
-//!    the freeze in their durable logs. So nobody ever needs an entry of a source that is gone, and
-//!    none has to travel in the target's log. The price: no merge while a peer is away; after
-//!    [`ShardConfig::merge_patience_ticks`](crate::ShardConfig) the source asks its target to decline.
-//! 3. *Commit*, in the target's log ([`AdminCommand::CommitMerge`](crate::AdminCommand)), valid only
-//!    if the target's epoch at that place is `e`, in whole.
-//! 4. *Roll back*, in the source's log ([`AdminCommand::RollbackMerge`](crate::AdminCommand)), proposed
-//!    only upon a state of the target that has left `e` and does not remember the source.
+//! 1. *Freeze*, in the source's log ([`AdminCommand::PrepareMerge`](crate::AdminCommand)). The
+//!    entry names the target at one epoch `e`. From the proposal onwards, the source's leader
+//!    serves no reads and accepts no proposals. Once the freeze is applied, every peer rejects all
+//!    later entries except the one that ends it.
+//! 2. *Replicate to all peers.* The source's leader waits until all its peers, not just a majority,
+//!    have persisted the freeze. No peer therefore ever needs an entry from a destroyed source, and
+//!    the target's log need not carry any. The cost is that no merge can happen while a peer is
+//!    down. After [`ShardConfig::merge_patience_ticks`](crate::ShardConfig), the source asks its
+//!    target to decline.
+//! 3. *Commit*, in the target's log ([`AdminCommand::CommitMerge`](crate::AdminCommand)). The entry
+//!    is valid only if the target's whole epoch at that index is `e`.
+//! 4. *Roll back*, in the source's log ([`AdminCommand::RollbackMerge`](crate::AdminCommand)). The
+//!    entry is proposed only after seeing a target state that has left `e` and does not list the
+//!    source as absorbed.
 //!
-//! Epochs only grow, so a target leaves `e` once, by one entry of its log: by this commit, or by
-//! something else (a split, a change of membership, its own freeze, a
-//! [`AdminCommand::DeclineMerge`](crate::AdminCommand)), after which no commit that names `e` is valid
-//! for ever. Whoever is absorbed stands in the target's state from that entry on
-//! ([`Merges::absorbed`](crate::Merges)), wherever that state goes: to the next restart, into
-//! snapshots, to whoever absorbs the target. So *any* applied state of the target beyond `e` tells for
-//! certain which it was, without asking how it was reached ([`MergeStatus`]). Who has been
-//! absorbed is never thawed, and who is thawed can never be absorbed by that freeze. What is not
-//! remembered for certain any more (of the merges only so many are) is answered by nothing, and the
-//! source goes on waiting.
+//! Epochs only increase, so a target leaves `e` exactly once, through one entry of its log. That
+//! entry is either this commit or another change (a split, a membership change, its own freeze, a
+//! [`AdminCommand::DeclineMerge`](crate::AdminCommand)), after which no commit that names `e` can
+//! ever be valid. From the commit onwards, the target's state lists the source
+//! ([`Merges::absorbed`](crate::Merges)). The list survives restarts and is passed on to snapshots
+//! and to any region that absorbs the target. *Any* applied state of the target beyond `e`
+//! therefore determines the outcome, however that state was reached ([`MergeStatus`]).
 //!
-//! # Here, on every store
+//! An absorbed source is never unfrozen, and an unfrozen source can never be absorbed under that
+//! freeze. The list has a maximum length. If the target may have forgotten a merge, it does not
+//! answer, and the source keeps waiting.
 //!
-//! A target that reaches a valid commit stops there until the source's peer beside it has applied its
-//! log up to the freeze, of which the commit proves that it is committed, and does nothing
-//! any more ([`LocalBody::StopSource`]). Then one batch holds the target's new state, with its applied
-//! index, and what remains of the source's ([`MergePhase::Merged`](crate::MergePhase)). The source may
-//! live on another shard: they speak through [`Effects::local`](crate::Effects), in order, each after
-//! what it applied is written; neither blocks.
+//! # Applying the merge on each store
 //!
-//! # What a crash can leave
+//! A target that reaches a valid commit pauses until the source's local peer has applied its log up
+//! to the freeze and stopped ([`LocalBody::StopSource`]). The commit proves that the freeze is
+//! committed. One batch then holds the target's new state, its applied index and the source's final
+//! state ([`MergePhase::Merged`](crate::MergePhase)). The source may be on another shard. The two
+//! exchange ordered messages through [`Effects::local`](crate::Effects), each sent after the
+//! sender's applied state is written, so neither shard blocks.
 //!
-//! Let `i` be the commit's index, `f` what is flushed of the target. The engine is a prefix of what was
-//! applied, of all groups together.
+//! # Crash recovery
 //!
-//! * *`f < i`.* The engine has nothing of the merge. The source is alive and frozen, or will be when it
-//!   has applied its log again, which is all there: its tombstone is recorded only once
-//!   `f >= i`, and a log is cut up to what is flushed only. The target comes to `i` again and waits
-//!   again. No read or write slips in between: whoever leads the source has the freeze in its log
-//!   before its own first entry.
-//! * *`f >= i`.* The engine says that the source is merged: what is left of it is destroyed, its data stays.
+//! Let `i` be the commit's index and `f` the target's flushed index. After a crash, the engine
+//! holds a prefix of the applied writes of all groups together.
 //!
-//! Until `f >= i` the target takes no snapshot and is not destroyed, as for splits
-//! (`shard/splitting.rs`): its log is what would do the merge again.
+//! * *`f < i`.* The engine has nothing of the merge. The source exists and is frozen, or will be
+//!   once it has replayed its log. That log is complete, because the source's tombstone is logged
+//!   only once `f >= i` and a log is compacted only up to its flushed index. The target reaches `i`
+//!   again and waits again. No read or write is served in between, because any leader of the source
+//!   has the freeze in its log before its own first entry.
+//! * *`f >= i`.* The engine records the source as merged. The source's peer is destroyed, and its
+//!   data stays.
+//!
+//! Until `f >= i`, the target accepts no snapshot and is not destroyed, because its log is needed
+//! to replay the merge. Splits have the same rule (`shard/splitting.rs`).
 //!
 //! # Snapshots
 //!
-//! A target that lags gets a snapshot of what came of the merge, while its source's peer, which lags
-//! as well, holds a part of the keys. The snapshot's state names it as absorbed: it stops where it
-//! stands ([`LocalBody::StopForSnapshot`]), and one batch of the log holds the target's `Installing`
-//! and the source's tombstone (M6). Were the source gone first, the target might yet reach the commit
-//! by its log, and look for it in vain. If the snapshot is not taken after all, the source goes on.
+//! A lagging target may receive a snapshot of the merged region while the source's local peer,
+//! which also lags, holds some of the keys. The snapshot's state lists the source as absorbed, so
+//! the source stops at its current position ([`LocalBody::StopForSnapshot`]). One log batch holds
+//! the target's `Installing` record and the source's tombstone (M6). If the source were destroyed
+//! first, the target might still reach the commit through its log and not find it. If the snapshot
+//! is not installed, the source resumes.
 //!
-//! # Ends
+//! # Removal and failure
 //!
-//! * A source that is told to go asks its target first, which may yet need it. If the target does
-//!   not live here, it goes, unless a region older than the target still holds the target's first key:
-//!   the target may be that region's child, not split from it here yet, and would come to the commit
-//!   by its log. If the target has declined, it goes if its log ends with that freeze: a merge that
-//!   needs this peer has a later freeze in its log, as in all. Called into life later than that, it begins with a snapshot. The source is told by
-//!   placement, or by the tombstones of its group: whoever speaks to a peer that died of a merge learns
-//!   of that, and of that key ([`MergeWord::Merged`](crate::MergeWord)).
-//! * A source that its own group says it was removed from, by a dismissal or by calling a younger peer
-//!   to its place, goes without asking. A frozen region refuses changes of membership, and one that was
-//!   merged has none after that; so every freeze of a region with this peer in it was rolled back, also
-//!   the one it still sees, and a commit that names a later freeze does not name this peer.
-//! * A target that finds no source to yield is damaged, and replaced; so is one whose source is damaged.
-//!   The source of a damaged or removed target is left alone, and placement finds it.
-//! * Leaders come and go on either side: nothing about a merge is kept but what the states say.
+//! * A source that is asked to leave first queries its target, which may still need it. The request
+//!   comes from placement or from its group's tombstones: a message to a peer that a merge
+//!   destroyed is answered with the target and the target's first key
+//!   ([`MergeWord::Merged`](crate::MergeWord)).
+//! * If the target has no local peer, the source leaves, unless a region older than the target
+//!   still holds that first key. The target may be a child of that region that is not yet split off
+//!   locally, and would reach the commit through its log.
+//! * If the target has declined, the source leaves if its log ends with that freeze. A merge that
+//!   needs this peer would have put a later freeze in its log, as in every peer's. A peer that is
+//!   created after that starts from a snapshot.
+//! * A source leaves without a query if its own group reports its removal, by a dismissal or by a
+//!   message to a newer peer on this store. A frozen region rejects membership changes, and a
+//!   merged one has no further changes. Every freeze that included this peer was therefore rolled
+//!   back, even one that the peer still sees, and a commit for a later freeze does not name this
+//!   peer.
+//! * A target whose source is missing or damaged is marked as damaged and replaced. The source of a
+//!   damaged or removed target is left for placement to find.
+//! * Leadership may change on either side at any time, because the region states hold all
+//!   information about a merge.
 //!
-//! # What is left out
+//! # Limitations
 //!
-//! A frozen source none of whose stores has a peer of the target any more hears of nobody what became
-//! of the merge, and waits. It would need a source without a leader for as long as it takes to move
-//! the target away from all of its stores.
+//! If none of a frozen source's stores has a peer of the target, the source never learns the
+//! outcome and keeps waiting. This requires the source to be leaderless for as long as it takes to
+//! move the target off all its stores.
 
 use std::sync::Arc;
 
@@ -101,7 +112,7 @@ use crate::run::Run;
 use crate::tombstone::Tombstone;
 
 impl<S: StateMachine> Shard<S> {
-    /// Another group of this store, maybe of another shard, says something.
+    /// Handles a message from another group on this store, possibly on another shard.
     pub(super) fn on_local(&mut self, message: LocalMessage, run: &mut Run<'_, S::Reply>) {
         if self.is_shut_down {
             return;
@@ -153,7 +164,7 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Says for a group that does not live here what there is to say.
+    /// Answers a local message on behalf of a group that has no peer here.
     fn answer_for(
         &mut self,
         asker: GroupId,
@@ -168,7 +179,7 @@ impl<S: StateMachine> Shard<S> {
                 status: MergeStatus::NotHere,
             },
             LocalBody::StopSource { .. } | LocalBody::StopForSnapshot => {
-                LocalBody::SourceStopped(SourceStopped::Never("it does not live here"))
+                LocalBody::SourceStopped(SourceStopped::Never("it has no peer on this store"))
             }
             LocalBody::SourceStopped(_) => LocalBody::TargetGone,
             LocalBody::MergeStatus { .. }
@@ -180,7 +191,7 @@ impl<S: StateMachine> Shard<S> {
         let merge_target = tombstone.and_then(|tombstone| tombstone.record.merged_into.as_ref());
         let merge_target = merge_target.map(|merge_target| merge_target.group);
         let message = match (merge_target, body) {
-            // Whoever absorbed it knows, or knows who does.
+            // Forward the request to the absorbing region, which answers or forwards it again.
             (Some(merge_target), body @ LocalBody::MergeRequest { .. }) => LocalMessage {
                 from: asker,
                 to: merge_target,
@@ -195,7 +206,7 @@ impl<S: StateMachine> Shard<S> {
         run.effects.local.push(message);
     }
 
-    /// Whoever of a group that was merged speaks to a dead peer here learns that.
+    /// Answers a message for a peer that a merge destroyed by naming the merge target.
     pub(super) fn tell_of_merge(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
         let tombstone = self.tombstones.get(&message.group);
         let is_it = |record: &&TombstoneRecord| record.peer.id == message.to.id;
@@ -215,7 +226,7 @@ impl<S: StateMachine> Shard<S> {
         });
     }
 
-    /// The target has all that was this group's, durably.
+    /// Destroys a source whose target has durably taken over its data.
     fn on_destroy_source(
         &mut self,
         group: GroupId,
@@ -270,7 +281,8 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Nobody is in its way who does not die of it.
+    /// Claims a snapshot's range and offers the snapshot to the replica. It is dropped if a group
+    /// other than `sources` holds some of the keys.
     fn take_snapshot(
         &mut self,
         group: GroupId,

@@ -1,4 +1,5 @@
-//! Which splits have to be applied again after a restart, and where that places the groups.
+//! Finds the splits that must be reapplied after a restart, and the groups that must therefore
+//! share a shard.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use tinykv_raft::{GroupId, LogIndex, PeerId};
 use super::{RecoveredReplica, RecoveredTombstone};
 use crate::record::{BirthRecord, SplitPoint, TombstoneRecord};
 
-/// How far the peers that live here had applied their logs.
+/// The applied index of each local peer at restart.
 #[derive(Default)]
 pub(super) struct AppliedLogs {
     peers: BTreeMap<GroupId, (PeerId, LogIndex)>,
@@ -18,17 +19,17 @@ impl AppliedLogs {
         self.peers.insert(group, (peer, applied));
     }
 
-    /// Whether the parent lives here and has yet to apply the split again.
+    /// Returns whether the parent is on this store and has yet to reapply the split.
     pub(super) fn lacks(&self, split: &SplitPoint) -> bool {
         let parent = self.peers.get(&split.group);
         parent.is_some_and(|(peer, applied)| *peer == split.peer && *applied < split.index)
     }
 }
 
-/// The groups that must be recovered on the shard of another one, each with that one: their parents
-/// have yet to apply the split again and must find them beside themselves. All other groups may be
-/// recovered on any shard. A record that cannot be decoded places nothing; [`super::Shard::recover_in`]
-/// reports it.
+/// Maps each group that must be recovered on another group's shard to that group. Such a group's
+/// parent has yet to reapply the split and must find the child on its own shard. All other groups
+/// may be recovered on any shard. A record that cannot be decoded adds no constraint, and
+/// [`super::Shard::recover_in`] reports it.
 pub fn recover_beside(
     groups: &[RecoveredReplica],
     tombstones: &[RecoveredTombstone],
@@ -38,7 +39,7 @@ pub fn recover_beside(
         let record = TombstoneRecord::decode(&found.payload).ok();
         parents.insert(found.group, record.and_then(|record| record.parent));
     }
-    // The tombstone of an earlier peer goes where the group lives.
+    // An earlier peer's tombstone goes to the same shard as the group's current peer.
     for found in groups {
         let birth = BirthRecord::decode(&found.log.birth).ok();
         if let Some(birth) = &birth {
@@ -52,7 +53,8 @@ pub fn recover_beside(
     };
     let beside = parents.keys().filter_map(|group| {
         let parent = parent_of(group)?;
-        // A parent is older than its children, so this ends; damaged records may say otherwise.
+        // A parent is older than its children, so the chain ends. Bound it anyway, in case of
+        // damaged records.
         let ancestors = std::iter::successors(Some(parent), parent_of);
         Some((*group, ancestors.take(parents.len()).last()?))
     });
@@ -69,7 +71,7 @@ mod tests {
 
     const APPLIED: u64 = 10;
 
-    /// A peer whose id is that of its group; `split` is its parent, with the place of the split.
+    /// Returns a peer whose id equals its group's. `split` is its parent and the split's index.
     fn found(group: u64, split: Option<(u64, u64)>) -> RecoveredReplica {
         let birth = BirthRecord {
             peer: Peer::voter(PeerId(group), StoreId(1)),

@@ -1,4 +1,5 @@
-//! Whether the shard wants to lead: as its shell says, but not while its disk is [stalled](crate::stall).
+//! The shard's leader priority: the one that the shell sets, or `Last` while its disk is
+//! [stalled](crate::stall).
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use crate::event::Event;
 use crate::machine::StateMachine;
 use crate::run::Run;
 
-/// A record that needs a sync and changes nothing: no group has this id.
+/// A record that needs a sync but has no effect, because no group has this id.
 const PROBE: Record = Record::ForgetTombstone {
     group: GroupId(u64::MAX),
 };
 
 impl<S: StateMachine> Shard<S> {
-    /// Returns since when the disk has been much slower than those of other stores, if it is.
+    /// Returns the time since which the disk has been much slower than those of other stores, if it
+    /// is stalled.
     pub fn stalled_since(&self) -> Option<Duration> {
         let since = self.stall.stalled_since();
         since.filter(|_| !planted(Mutant::StallIgnored))
@@ -37,7 +39,7 @@ impl<S: StateMachine> Shard<S> {
         std::mem::replace(&mut self.config.leader_priority, priority) != priority
     }
 
-    /// Gives the run's priority to every peer.
+    /// Applies the run's priority to every peer.
     pub(super) fn spread_priority(&mut self, run: &Run<'_, S::Reply>) {
         for (group, replica) in &mut self.replicas {
             replica.set_leader_priority(run.config.leader_priority, run);
@@ -45,7 +47,8 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Lets the stall detector look at the writes under way.
+    /// Passes the age of the oldest write in flight to the stall detector, and writes a probe if
+    /// needed.
     pub(super) fn watch_disk(&self, run: &mut Run<'_, S::Reply>) {
         let age = self.unpersisted.front().map(|it| run.now - it.since);
         if run.stall.on_tick(age, run.now) {

@@ -1,4 +1,4 @@
-//! A shard after a restart.
+//! Recovers a shard after a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,20 +23,20 @@ use crate::replica::Replica;
 use crate::run::Run;
 use crate::tombstone::Tombstone;
 
-/// What a restart found of one group: the log's part of it and the LSM's.
+/// One group's recovered state, from the log and the LSM.
 #[derive(Clone, Debug)]
 pub struct RecoveredReplica {
     /// The group.
     pub group: GroupId,
-    /// What the log knows. An installation that was under way has been done again.
+    /// The group's state in the log. Any interrupted installation has already been redone.
     pub log: RecoveredGroup,
-    /// The newest entries, ending at `log.last`, as many as were worth reading; may be empty.
+    /// The newest entries, ending at `log.last`. The shell chooses how many to read, possibly none.
     pub tail: Vec<Entry>,
     /// The LSM's applied index; 0 if it has none.
     pub applied: LogIndex,
 }
 
-/// What a restart found of a dead peer.
+/// A destroyed peer's recovered tombstone.
 #[derive(Clone, Debug)]
 pub struct RecoveredTombstone {
     /// The group.
@@ -45,23 +45,23 @@ pub struct RecoveredTombstone {
     pub payload: Bytes,
 }
 
-/// A restart found a record of life or death that another build must have written. (A group that is
-/// damaged is reported in [`Effects::damaged`] and takes no part.)
+/// A birth or tombstone record that cannot be decoded, so a different build must have written it. A
+/// damaged group is not an error: it is reported in [`Effects::damaged`] and does not participate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("group {group}: {error}")]
 pub struct RecoverError {
     /// The group.
     pub group: GroupId,
-    /// What is wrong.
+    /// The decoding error.
     pub error: FormatError,
 }
 
 impl<S: StateMachine> Shard<S> {
-    /// A shard with the groups that a restart found. The effects say which regions are in service,
-    /// what has to be written again, and what dead peers left to be dropped; they are carried out
-    /// before the first run.
+    /// Creates a shard from the recovered groups. The returned effects announce the regions in
+    /// service, redo lost writes and drop the leftover data of destroyed peers. They must be
+    /// executed before the first run.
     ///
-    /// A tombstone of a group that is alive again belongs to an earlier peer; it is given, too.
+    /// `tombstones` must also include those of earlier peers of groups that exist again.
     pub fn recover(
         config: ShardConfig,
         factory: Factory<S>,
@@ -74,9 +74,9 @@ impl<S: StateMachine> Shard<S> {
         shard.recovered(groups, tombstones, reader, now)
     }
 
-    /// [`Shard::recover`] for one of several shards of a store, which share their [`RangeOwners`]. None
-    /// of them may run before all are recovered. [`recover_beside`](crate::recover_beside) says which
-    /// groups go to the same shard.
+    /// Like [`Shard::recover`], for one of several shards that share a store's [`RangeOwners`]. No
+    /// shard may run until all are recovered. [`recover_beside`](crate::recover_beside) determines
+    /// which groups must share a shard.
     pub fn recover_in(
         range_owners: Arc<RangeOwners>,
         config: ShardConfig,

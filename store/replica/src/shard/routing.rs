@@ -1,4 +1,4 @@
-//! From events to groups: who is meant, who may be born, who is dead.
+//! Routes events to their groups, creating peers and checking tombstones as needed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl<S: StateMachine> Shard<S> {
                 run.fresh.insert(store);
             }
             Event::StoreLost(store) => self.on_store_lost(store, run),
-            // It holds for the whole run, so `choose_priority` has seen it.
+            // Already handled by `choose_priority`, because the priority applies to the whole run.
             Event::SetLeaderPriority(_) => {}
             Event::PoolStuck => run.stall.on_hang(run.now),
             Event::NewPeersFrom(first) => {
@@ -124,7 +124,8 @@ impl<S: StateMachine> Shard<S> {
         Some(replica)
     }
 
-    /// The replica that a request is for; if there is none, the request is answered.
+    /// Returns the replica for a request, or rejects the request if there is none or the shard is
+    /// shut down.
     fn serve(
         &mut self,
         group: GroupId,
@@ -153,7 +154,7 @@ impl<S: StateMachine> Shard<S> {
             return;
         }
         self.watch_disk(run);
-        // Whoever is still awake at the end of the run is noted again.
+        // Groups that are still awake at the end of the run are added back to the set.
         for group in std::mem::take(&mut self.sleepers.awake) {
             if let Some(replica) = self.touch(group) {
                 replica.on_tick(run);
@@ -215,10 +216,10 @@ impl<S: StateMachine> Shard<S> {
 
     fn on_message(&mut self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         let (group, from) = (message.group, message.from.id);
-        // Only a leader that counts the receiver among its peers sends appends. And only of those
-        // who were born with it in a split does a candidate ask a vote that may not live yet, because
-        // the parents there jumped over the split by a snapshot: without their votes the group could
-        // never begin. Such a peer has voted for nobody and promised nothing.
+        // Appends may create a peer, because a leader sends them only to members. Vote requests may
+        // too: a split child's voter may not exist yet if its parent skipped the split with a
+        // snapshot, and without that vote the group could never start. Such a peer has cast no vote
+        // and has no vote hold.
         let creates = matches!(
             &message.body,
             PeerBody::Raft(raft)
@@ -241,7 +242,7 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Whoever waits for a peer that is not here waits for nobody.
+    /// Answers a `Wake` for an absent peer with `Disown`, so that the sender stops waiting for it.
     fn disown(&self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         if message.to.store == self.config.store {
             run.effects.messages.push(PeerMessage {
@@ -256,8 +257,8 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// The peer a message is for. A leader's message may call it into life; a message for a
-    /// younger peer than lives here says that the older one was removed.
+    /// Returns the peer that a message is addressed to, creating it if `creates` allows. A message
+    /// for a newer peer than the local one shows that the local one was removed.
     pub(super) fn addressee(
         &mut self,
         message: &PeerMessage,

@@ -1,46 +1,48 @@
-//! Splits, as what parents and children on one store mean to each other.
+//! The split protocol, and the interaction of parents and children on one store.
 //!
-//! # The order of things
+//! # Steps
 //!
-//! A committed split is applied in two steps. When apply reaches the entry, and epoch, keys and ids
-//! still fit the replicated region, the parent stops there and the births of its children are
-//! recorded ([`tinykv_wal::Record::Birth`], with the parent and the index of the split). Once these are durable, one
-//! batch holds the parent's new state and applied index and each child's first state and
-//! applied index; children are announced before the parent shrinks, and from then on they live. So
-//! nothing reveals a child before its birth is durable, and the engine never holds a group that the
-//! log does not know.
+//! A committed split is applied in two steps. First, when apply reaches the entry and its epoch,
+//! keys and ids are still valid for the region, the parent pauses and the children's birth records
+//! are logged ([`tinykv_wal::Record::Birth`], with the parent and the split's index). Second, once
+//! these are durable, one batch holds the parent's new state and applied index and each child's
+//! first state and applied index. The children are announced before the parent shrinks, and are
+//! active from then on. No child is therefore visible before its birth record is durable, and the
+//! engine never holds a group that is unknown to the log.
 //!
-//! # What a crash can leave
+//! # Crash recovery
 //!
-//! Let `i` be the split's index, `f` what is flushed of the parent.
+//! Let `i` be the split's index and `f` the parent's flushed index.
 //!
-//! * *No birth is durable.* Then `f < i` (the batch is written after the births), and the parent
-//!   does it all again.
-//! * *Some or all births are durable, `f < i`.* The engine has nothing of the children: it lost
-//!   parent and children in one piece. A child recovered like this (a parent in its birth record, no
-//!   applied index) waits: it takes no message, serves nobody, does not tick. What it may have
-//!   promised and acknowledged in its first life stands in its log and hard state. The
-//!   parent applies its log up to `i` again, by itself: a birth proves that `i` is committed, so the
-//!   recovered commit index is raised to it. Until it has, it takes no snapshot (which would
-//!   jump over what the children began with) and does not leave. Missing births are recorded, those
-//!   that exist are found, and the step ends as it would have the first time.
-//! * *`f >= i`.* All of it is there.
-//! * *The child is dead* (a tombstone) *and `f < i`.* The parent's log brings back what was the
-//!   child's; the batch that applies the split deletes it. The destruction goes on only after that.
-//! * *A child, or a younger peer of its group, has an applied index of its own and `f < i`.* Shells
-//!   flush all before they install or drop ranges, so this should not be; it is left untouched.
-//! * *The parent died.* It is destroyed only once what it applied up to its last split is flushed: its
-//!   tombstone cuts the log. If it is damaged before it could apply the split, its children
-//!   are damaged, too; they are replaced like any damaged peer.
-//! * *The parent is damaged and its child dead.* The child's destruction waits for nobody. Its keys stay
-//!   the parent's until that is destroyed as well, so no younger peer begins below them; and the
-//!   tombstone is not forgotten, so a restart that finds the parent whole brings up no child: the
-//!   batch that applies the split deletes what was the child's.
+//! * *No birth record is durable.* Then `f < i`, because the batch is written after the birth
+//!   records, and the parent repeats both steps.
+//! * *Some or all birth records are durable, `f < i`.* The engine has nothing of the children,
+//!   because it lost the parent's and the children's writes together. Such a child has a parent in
+//!   its birth record and no applied index. It waits without handling messages, requests or ticks.
+//!   Its log and hard state preserve its votes and acknowledgements from before the crash. The
+//!   parent replays its log up to `i` on its own: a birth record proves that `i` is committed, so
+//!   the recovered commit index is raised to it. Until then, the parent is not removed and accepts
+//!   no snapshot, which would skip the children's initial data. Missing birth records are logged,
+//!   existing ones are reused, and the split completes as usual.
+//! * *`f >= i`.* The split is complete.
+//! * *The child is destroyed* (it has a tombstone) *and `f < i`.* Replaying the parent's log
+//!   restores the child's data, and the batch that applies the split deletes it. The destruction
+//!   continues only after that.
+//! * *A child, or a newer peer of its group, has its own applied index and `f < i`.* This should
+//!   not happen, because shells flush everything before they install or drop ranges. The peer is
+//!   left untouched.
+//! * *The parent is removed.* It is destroyed only once its applied state up to its last split is
+//!   flushed, because its tombstone discards the log. If it is damaged before it applies the split,
+//!   its children are marked as damaged too and are replaced like any damaged peer.
+//! * *The parent is damaged and its child is destroyed.* The child's destruction does not wait. Its
+//!   keys belong to the parent until the parent is destroyed too, so no newer peer can be created
+//!   on them. The tombstone is kept, so a restart that finds the parent intact does not recreate
+//!   the child, and the batch that applies the split deletes the child's data.
 //!
-//! # Two shards
+//! # Shard placement
 //!
-//! A child lives on its parent's shard, and so does its tombstone, at least as long as the parent has not
-//! flushed the split: the shell sees to that when it recovers.
+//! A child and its tombstone stay on the parent's shard, at least until the parent has flushed the
+//! split. The shell ensures this during recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,12 +60,13 @@ use crate::replica::{Life, Origin, Replica};
 use crate::run::Run;
 use crate::tombstone::Stage;
 
-/// Regions an outdated request is told, at most.
+/// Maximum number of regions in the reply to a request with a stale epoch.
 const REGIONS_MAX: usize = 16;
 
 impl<S: StateMachine> Shard<S> {
-    /// If apply of the group stands before a split: sees to the births, and once all are durable
-    /// wakes the children and has the parent apply it. Says whether it may go on.
+    /// Advances the split that the group's apply is blocked on, if any. Logs the children's birth
+    /// records and, once all are durable, activates the children and unblocks the parent. Returns
+    /// whether the parent may continue.
     pub(super) fn prepare_split(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) -> bool {
         let Some(parent) = self.replicas.get_mut(&group) else {
             return false;
@@ -89,7 +92,7 @@ impl<S: StateMachine> Shard<S> {
         true
     }
 
-    /// Whether the child's birth is durable, or needs not be.
+    /// Creates the child if necessary. Returns whether its birth record is durable or not needed.
     fn see_to_birth(
         &mut self,
         point: SplitPoint,
@@ -145,7 +148,8 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// The split's batch is written by now: what was woken may read, what was held may be dropped.
+    /// Continues after the previous run's batch is written: activated children may apply entries,
+    /// and deferred tombstones may drop their data.
     pub(super) fn after_splits(&mut self, run: &mut Run<'_, S::Reply>) {
         for group in std::mem::take(&mut self.newly_awake) {
             if let Some(child) = self.replicas.get_mut(&group) {
@@ -153,7 +157,8 @@ impl<S: StateMachine> Shard<S> {
                 self.touched.insert(group);
             }
         }
-        // The parent has applied the split, or jumped over it, or is gone or damaged.
+        // A tombstone proceeds once the parent has applied or skipped the split, or is gone or
+        // damaged.
         for group in std::mem::take(&mut self.tombstones_awaiting_split) {
             let Some(tombstone) = self.tombstones.get(&group) else {
                 continue;
@@ -173,14 +178,14 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Whether the parent lives here and has yet to apply the split.
+    /// Returns whether the parent is on this shard, is undamaged and has yet to apply the split.
     pub(super) fn is_split_ahead(&self, parent: SplitPoint) -> bool {
         let replica = self.parent_at(parent);
         replica.is_some_and(|replica| replica.has_yet_to_apply(parent.index))
     }
 
-    /// Whether the parent lives here and might bring its children into the world once more, be it
-    /// after a restart that finds it whole again.
+    /// Returns whether the parent is on this shard and might create its children again, possibly
+    /// after a restart that finds it intact.
     pub(super) fn is_split_possible(&self, parent: SplitPoint) -> bool {
         let replica = self.parent_at(parent);
         replica.is_some_and(|replica| replica.lags_behind(parent.index))
@@ -195,7 +200,8 @@ impl<S: StateMachine> Shard<S> {
         self.children.entry(parent).or_default().insert(child);
     }
 
-    /// Children whose parent here is damaged before their split will never be brought up.
+    /// Marks the waiting children of a damaged parent as damaged, because their split will never be
+    /// applied.
     pub(super) fn fail_waiting_children(&mut self, parent: GroupId, run: &mut Run<'_, S::Reply>) {
         let children = self.children.get(&parent).cloned().unwrap_or_default();
         for group in children {
@@ -209,7 +215,7 @@ impl<S: StateMachine> Shard<S> {
         }
     }
 
-    /// Who asked with an outdated epoch learns of the children, too.
+    /// Adds the region's descendants to every reply that rejects a stale epoch.
     pub(super) fn complete_regions(&self, run: &mut Run<'_, S::Reply>) {
         for (_, outcome) in &mut run.effects.replies {
             let Outcome::DefinitelyNot(Refusal::EpochNotMatch { regions }) = outcome else {
@@ -237,14 +243,15 @@ impl<S: StateMachine> Shard<S> {
                 }
             }
         }
-        // The nearest to the asked region first: a split cuts off what lies to its right.
+        // Sort the nearest regions first. A split's children are to the right of the requested
+        // region.
         regions[1..].sort_by(|a, b| a.start.cmp(&b.start));
         regions.truncate(REGIONS_MAX);
     }
 }
 
-/// The last split of each parent that has to be applied here before its children can live, among
-/// children of which the engine has nothing.
+/// Returns, for each parent, the index of the last split that it must apply before its waiting
+/// children can start. `waiting` covers the children that have no data in the engine.
 pub(super) fn split_floors(
     waiting: impl Iterator<Item = SplitPoint>,
 ) -> BTreeMap<GroupId, LogIndex> {

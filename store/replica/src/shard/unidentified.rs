@@ -1,17 +1,17 @@
-//! Groups that lost the record of their peer's creation: how the peer is identified, if anything still
-//! tells.
+//! Identifies the peer of a group that lost its birth record, where possible.
 //!
-//! Damage of the log may take any record (D6). Of a group that lost the one that says who it is, the
-//! log still has terms, votes or entries, marked as damaged, and one of two things follows:
+//! Log damage may erase any record (D6). If a group lost its birth record, the log may still hold
+//! its terms, votes or entries, marked as damaged. There are two cases:
 //!
-//! * *The engine has its region's state, and in it this store's peer.* Then that is who it is: a
-//!   damaged peer like any other, which takes no part and is reported, replaced and destroyed.
-//! * *Nothing says who it is.* Then it can be reported to nobody, and what is left is of no use: it is
-//!   destroyed, so that it keeps neither log nor keys. The new tombstone names the peer of the one that was
-//!   here before, or peer 0, which never exists. Messages that would create the lost peer again meet
-//!   `shard/creation.rs`.
+//! * *The engine has the region's state, which lists a peer on this store.* That identifies the
+//!   peer. Like any damaged peer, it does not participate and is reported, replaced and destroyed.
+//! * *Nothing identifies the peer.* It cannot be reported, and its remains are useless. The group
+//!   is destroyed, which frees its log and keys. The new tombstone names the peer of the previous
+//!   tombstone, or peer 0, which never exists. `shard/creation.rs` handles messages that would
+//!   recreate the lost peer.
 //!
-//! Of a group of which only the engine is left the shell hands in an empty log, marked as damaged.
+//! For a group that exists only in the engine, the shell passes an empty log that is marked as
+//! damaged.
 
 use tinykv_raft::PeerId;
 use tinykv_wal::Record;
@@ -26,7 +26,7 @@ use crate::run::{Awaiting, Durable, Run};
 use crate::tombstone::Tombstone;
 
 impl<S: StateMachine> Shard<S> {
-    /// Who a group's peer is, by the engine's state of its region.
+    /// Reconstructs a group's birth record from the region state in the engine.
     pub(super) fn identify(
         &self,
         found: &RecoveredReplica,
@@ -94,7 +94,7 @@ fn stored_region<S: StateMachine>(
     found: &RecoveredReplica,
     run: &Run<'_, S::Reply>,
 ) -> Option<Region> {
-    // What cannot be read tells nothing; the next peer's snapshot replaces it.
+    // Ignore an unreadable state. The next peer's snapshot replaces it.
     let state = stored_state::<S>(found, run).ok().flatten()?;
     Some(state.region)
 }

@@ -123,7 +123,7 @@ fn broken_connection_is_found_out_sooner() {
         .get_mut(&ONE)
         .expect("there")
         .on_unreachable(TWO, now);
-    // It lives after all.
+    // The store turns out to be alive.
     pair.run(1_000);
     assert!(pair.said().is_empty());
     pair.is_cut = true;

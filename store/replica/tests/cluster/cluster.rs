@@ -1,5 +1,5 @@
-//! Several stores, a bad network, clients, and somebody who changes memberships: one seed, one
-//! story.
+//! A simulated cluster: several stores, an unreliable network, clients and membership changes. Each
+//! seed gives one deterministic run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use crate::store::{Habits, Outbox, Store};
 
 /// Simulated milliseconds between two turns of a store.
 const STEP_MS: u64 = 5;
-/// Until then all births of the beginning are durable.
+/// The time by which all founding peers' birth records are durable.
 const FOUNDING_MS: u64 = 50;
-/// Keys of each founding group; it can be split between any two of them.
+/// Keys per founding group. The group can be split between any two of them.
 const KEYS_PER_GROUP: u64 = 5;
 
-/// What happened, to see that it was not nothing.
+/// Event counts, which reveal a run that tests nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     pub(crate) acked: usize,
@@ -49,20 +49,20 @@ pub(crate) struct Figures {
     pub(crate) gone: usize,
     /// Splits that were answered with success.
     pub(crate) splits: usize,
-    /// Children that are there although nobody was told of the split.
+    /// Children that exist although their split was never acknowledged.
     pub(crate) split_under_fire: usize,
     /// Children that waited for their parent after a restart.
     pub(crate) children_waited: usize,
     /// Requests refused with regions that hold the key.
     pub(crate) outdated: usize,
-    /// Joint changes that were asked for, and joint regions that were seen.
+    /// Joint changes requested, and joint regions observed.
     pub(crate) joint: usize,
     pub(crate) joint_seen: usize,
-    /// Regions that were frozen, became a part of another, and thawed again.
+    /// Regions that were frozen, merged and unfrozen.
     pub(crate) frozen: usize,
     pub(crate) merged: usize,
     pub(crate) thawed: usize,
-    /// Peers that died because a snapshot of what they had become a part of came.
+    /// Source peers destroyed by a snapshot of the merged region.
     pub(crate) overtaken: usize,
     /// Messages of groups.
     pub(crate) messages: usize,
@@ -79,14 +79,14 @@ enum Packet {
     Heartbeat(StoreId, StoreId, Heartbeat),
 }
 
-/// Who waits at which store for what.
+/// A pending request at a store.
 enum Open {
     Operation(usize),
     Admin { is_transfer: bool },
     Split(GroupId),
 }
 
-/// The faults of this seed, each as "once in so many" chances; 0 is never.
+/// The fault rates of this seed, each as one chance in N; 0 means never.
 #[derive(Default)]
 struct Faults {
     loss: u64,
@@ -108,14 +108,14 @@ pub(crate) struct Cluster {
     packets: BTreeMap<(u64, u64), Packet>,
     next_packet: u64,
     cut: BTreeMap<(u64, u64), u64>,
-    /// Stores that hear nothing of a group.
+    /// Stores that receive no messages for a group.
     deaf: BTreeSet<(u64, GroupId)>,
     /// Messages that a script holds back, copies or loses.
     post: post::Post,
     faults: Faults,
-    /// A split was asked for: when and where the power goes.
+    /// The time and store of a power failure scheduled after a split request.
     crash_soon: Option<(u64, u64)>,
-    /// How long clients wait, at least and at most.
+    /// The minimum and maximum client timeout.
     patience: (u64, u64),
     pub(crate) history: History,
     open: BTreeMap<(u64, WaiterId), Open>,
@@ -123,16 +123,16 @@ pub(crate) struct Cluster {
     next_number: u32,
     next_peer: u64,
     next_group: u64,
-    /// How many groups there were in the beginning, numbered from 1.
+    /// The number of founding groups, which are numbered from 1.
     founded: u64,
-    /// Every region that was ever published, by group, version and membership: what these say is
-    /// the same everywhere (M1).
+    /// Every region ever published, by group, version and membership. These three determine the
+    /// same region on every store (M1).
     seen: BTreeMap<(GroupId, u64, u64), Region>,
     /// Children whose split was answered with success.
     acked_children: BTreeSet<GroupId>,
     /// Regions that were seen frozen.
     frozen: BTreeSet<(GroupId, u64)>,
-    /// Who led which term (R1).
+    /// The leader of each term (R1).
     leaders: BTreeMap<(GroupId, u64), PeerId>,
     pub(crate) figures: Figures,
     /// A digest of everything that was delivered, to compare runs.
@@ -168,7 +168,7 @@ impl Cluster {
         cluster
     }
 
-    /// Good weather: only what the test does goes wrong. All groups have three peers.
+    /// Creates a cluster without random faults. All groups have three peers.
     fn calm(stores: u64, groups: u64, hibernate_after: Option<u32>) -> Cluster {
         let mut cluster = Cluster::empty(Random::new(1), Faults::default());
         for id in 1..=stores {
@@ -277,10 +277,11 @@ impl Cluster {
         }
     }
 
-    /// Runs with faults for some time, then heals and waits until all is as it should be.
+    /// Runs with faults for `chaos_ms`, then heals the cluster and waits for it to converge.
     pub(crate) fn run(&mut self, chaos_ms: u64) {
         while self.now < chaos_ms {
-            // A group whose founders die before their births are durable was never there.
+            // A group whose founders crash before their birth records are durable would never
+            // exist.
             if self.now > FOUNDING_MS {
                 self.break_something();
                 self.order_checks();
@@ -399,7 +400,8 @@ impl Cluster {
                 Ending::Saw(reply)
             }
             Outcome::Ok(Answer::Read(grant)) => {
-                // The snapshot first, then the region: it may have gone since.
+                // Take the snapshot first, then check the region, which may have been removed
+                // since.
                 let store = &self.stores[from as usize - 1];
                 let seen = store.list(self.history.operations[operation].key.as_bytes());
                 let key = self.history.operations[operation].key.as_bytes();
@@ -497,7 +499,7 @@ impl Cluster {
         }
     }
 
-    /// Steps until something is so; says after how many simulated milliseconds it was.
+    /// Steps until the condition holds, and returns the simulated milliseconds that it took.
     fn until(&mut self, what: &str, mut is_so: impl FnMut(&Cluster) -> bool) -> u64 {
         let from = self.now;
         while !is_so(self) {
@@ -522,7 +524,7 @@ impl Cluster {
             .max_by_key(|state| (state.region.epoch.version, state.region.epoch.conf_ver))
     }
 
-    /// Every group that lives somewhere.
+    /// Returns every group that has a peer on some store.
     fn groups(&self) -> BTreeSet<GroupId> {
         let stores = self.stores.iter();
         stores
@@ -536,7 +538,7 @@ impl Cluster {
         (1..=self.founded).flat_map(keys)
     }
 
-    /// The group that holds a key, as the newest view of it has it.
+    /// Returns the group that holds a key, according to the newest view.
     fn group_of(&self, key: &str) -> Option<GroupId> {
         let views = self.stores.iter().flat_map(|store| store.regions.values());
         let holds = views.filter(|(_, state)| state.region.contains(key.as_bytes()));

@@ -1,5 +1,5 @@
-//! Restarts that find a log damaged below what was acknowledged (D6): what is left of such peers,
-//! and how they go.
+//! Restarts that find acknowledged log records damaged (D6): the state of such peers and their
+//! removal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,7 +139,7 @@ fn peer_with_a_damaged_log_is_reported_and_never_votes_again() {
     }
     let status = single.shard.status(GROUP).expect("it lives here, in a way");
     assert!(status.damaged);
-    // Who sleeps under it is told not to wait.
+    // A hibernating follower is notified not to wait for the damaged peer.
     let wake = message(
         OTHER,
         RegionEpoch::FIRST,
@@ -152,7 +152,7 @@ fn peer_with_a_damaged_log_is_reported_and_never_votes_again() {
     );
 }
 
-/// Whom a damaged peer asks in so many ticks, in which it does nothing else.
+/// Returns the peers that a damaged peer probes within `ticks`, during which it does nothing else.
 fn asked(single: &mut Single, ticks: u32) -> Vec<Peer> {
     let mut asked = Vec::new();
     for _ in 0..ticks {
@@ -190,7 +190,7 @@ fn a_damaged_peer_without_a_region_asks_whoever_spoke_to_it() {
     assert!(asked(&mut single, 100).contains(&OTHER));
 }
 
-/// Damage took the record of a birth; something else of the group is left in the log.
+/// Returns a group that lost its birth record but still has other records in the log.
 fn without_birth(group: GroupId, applied: u64) -> RecoveredReplica {
     let mut found = found(group, &founded(), applied);
     found.log.birth = Bytes::new();
@@ -204,7 +204,7 @@ fn tombstone_of(effects: &Effects<Vec<u32>>) -> TombstoneRecord {
     TombstoneRecord::decode(payload).expect("as it was written")
 }
 
-/// What is durable of a restart's effects.
+/// Returns the event that reports a restart's records as durable.
 fn persisted(effects: &Effects<Vec<u32>>) -> Event {
     Event::Persisted(effects.persist.expect("something is recorded"))
 }
@@ -234,7 +234,7 @@ fn what_nobody_can_be_told_of_is_destroyed_without_a_name() {
     assert!(effects.damaged.is_empty(), "there is no peer to report");
     let destroyed = tombstone_of(&effects);
     assert_eq!((destroyed.peer.id, destroyed.leftover), (PeerId(0), None));
-    // Nobody is born before it is durable that the remains are gone.
+    // No peer is created until the deletion of the leftover data is durable.
     let younger = Peer::learner(PeerId(90), HERE.store);
     let early = single.run(first_word(GROUP, younger));
     assert_eq!(early.dropped[0].reason, DropReason::YoungerPeer);
@@ -247,7 +247,7 @@ fn what_nobody_can_be_told_of_is_destroyed_without_a_name() {
 
 #[test]
 fn who_is_destroyed_without_a_name_leaves_its_keys_and_its_predecessors_tombstone() {
-    // The engine has the region of a time after its own removal.
+    // The engine has a region state from after the peer's own removal.
     let elsewhere = state(&[OTHER]).encode();
     let engine = States(BTreeMap::from([(Lists::state_key(GROUP), elsewhere)]));
     let older = TombstoneRecord {
@@ -285,7 +285,8 @@ fn child_state() -> RegionState {
     part(CHILD, b"m", &[CHILD_HERE, CHILD_OTHER])
 }
 
-/// What a crash leaves whose sync was a lie: the engine has the parent from before the split.
+/// Returns the result of a crash after a false sync: the engine has the parent from before the
+/// split.
 fn parent_found() -> (RecoveredReplica, States) {
     let before_the_split = state(&[HERE, OTHER]).encode();
     let engine = States(BTreeMap::from([(
@@ -329,7 +330,7 @@ fn to(group: GroupId, from: Peer, to: Peer, body: PeerBody) -> Event {
     })
 }
 
-/// The first word of a leader to a peer that is to be born here.
+/// Returns a leader's first message to a peer that is to be created on this store.
 fn first_word(group: GroupId, here: Peer) -> Event {
     let body = PeerBody::Raft(tinykv_raft::Message {
         from: CHILD_OTHER.id,
@@ -340,7 +341,7 @@ fn first_word(group: GroupId, here: Peer) -> Event {
     to(group, CHILD_OTHER, here, body)
 }
 
-/// Expects that what was durable in the last run has the shell drop the data from `start` on.
+/// Asserts that the last run's durable records make the shell drop the data from `start` onwards.
 fn drops(effects: &Effects<Vec<u32>>, group: GroupId, start: &[u8]) -> Event {
     let destroy = effects.destroys.first().expect("the data goes");
     let starts: Vec<_> = destroy.drop.iter().map(|range| &range.start).collect();
@@ -349,7 +350,7 @@ fn drops(effects: &Effects<Vec<u32>>, group: GroupId, start: &[u8]) -> Event {
     Event::Destroyed { group, peer }
 }
 
-/// A run, and the one in which it is known to be durable.
+/// Runs an event, then the run that reports its records as durable.
 fn durably(single: &mut Single, event: Event) -> Effects<Vec<u32>> {
     let engine = States::default();
     let mut effects = single.shard.run_once(&mut vec![event], single.now, &engine);
@@ -366,7 +367,7 @@ fn a_damaged_parent_does_not_hold_up_the_destruction_of_its_child() {
     let (mut single, effects) = family();
     assert_eq!(effects.damaged.len(), 2);
     let younger = Peer::learner(PeerId(90), HERE.store);
-    // Nobody begins on keys that a damaged peer's destruction will drop.
+    // No peer is created on keys that a damaged peer's destruction will drop.
     let effects = single.run(first_word(
         GRANDCHILD,
         Peer::learner(PeerId(80), HERE.store),
@@ -376,7 +377,8 @@ fn a_damaged_parent_does_not_hold_up_the_destruction_of_its_child() {
     let gone = to(CHILD, CHILD_OTHER, CHILD_HERE, PeerBody::Gone);
     let effects = durably(&mut single, gone);
     single.run(drops(&effects, CHILD, b"m"));
-    // The parent has the keys still: after a restart it might be whole, and write to them.
+    // The parent still holds the keys, because after a restart it might be intact and write to
+    // them.
     let effects = single.run(first_word(CHILD, younger));
     assert_eq!(effects.dropped[0].reason, DropReason::Overlap(GROUP));
     let (group, peer) = (CHILD, CHILD_HERE.id);
@@ -390,7 +392,7 @@ fn a_damaged_parent_does_not_hold_up_the_destruction_of_its_child() {
 }
 
 /// A removed parent first applies the split that its child waits for. If it cannot, it is destroyed
-/// all the same, and nobody has to remove it once more.
+/// anyway, without a second removal request.
 #[test]
 fn a_removed_parent_that_cannot_read_its_log_is_destroyed() {
     let ((mut parent, engine), mut child) = (parent_found(), child_found());
@@ -457,7 +459,7 @@ fn reported(effects: &Effects<Vec<u32>>) -> Vec<(GroupId, PeerId)> {
     effects.damaged.iter().map(|it| (it.0, it.1)).collect()
 }
 
-/// A start of a store whose log was damaged once.
+/// Starts a store whose log was damaged in the past.
 fn after_damage(found: Vec<RecoveredReplica>) -> (Single, Effects<Vec<u32>>) {
     let config = ShardConfig {
         log_was_damaged: true,
@@ -466,7 +468,7 @@ fn after_damage(found: Vec<RecoveredReplica>) -> (Single, Effects<Vec<u32>>) {
     restart_with(config, found, Vec::new(), &States::default())
 }
 
-/// The damage took all that the log had of a child, so nobody here knows that it voted.
+/// The damage erased all of a child's log records, so the store does not know that it voted.
 #[test]
 fn a_voter_that_is_called_where_a_log_was_damaged_is_damaged() {
     let (mut single, _) = after_damage(Vec::new());
@@ -475,7 +477,7 @@ fn a_voter_that_is_called_where_a_log_was_damaged_is_damaged() {
     assert!(effects.messages.is_empty() && effects.messages_after_persist.is_empty());
     assert!(asked(&mut single, 100).contains(&CHILD_OTHER));
 
-    // Nothing but its birth tells the next start of it.
+    // Only its birth record marks it as damaged for the next start.
     let [Record::Birth { birth, .. }] = effects.wal.records.as_slice() else {
         panic!("nothing but a birth: {:?}", effects.wal);
     };
@@ -491,12 +493,12 @@ fn who_is_called_where_a_log_was_damaged_is_new_by_its_id() {
     let (mut single, _) = after_damage(Vec::new());
     let here = HERE.store;
     let (older, newcomer) = (PeerId(39), PeerId(40));
-    // A leader that has yet to apply the promotion takes a voter for a learner.
+    // A leader that has yet to apply the promotion lists a voter as a learner.
     let first = first_word(CHILD, Peer::learner(older, here));
     let effects = single.run(first.clone());
     assert_eq!(effects.dropped[0].reason, DropReason::NotKnownNew);
     single.run(Event::NewPeersFrom(newcomer));
-    // Ids that are drawn later say less of whoever came meanwhile.
+    // A later id is ignored, because it would misjudge the peers created in between.
     single.run(Event::NewPeersFrom(PeerId(50)));
     assert_eq!(reported(&single.run(first)), [(CHILD, older)]);
 

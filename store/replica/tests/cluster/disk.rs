@@ -1,4 +1,4 @@
-//! A log and an engine in memory that lose on a crash what real ones may lose.
+//! An in-memory log and engine that lose the same data in a crash as real ones may.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -50,7 +50,7 @@ impl GroupLog {
     }
 }
 
-/// What a log contains.
+/// The contents of a log.
 #[derive(Clone, Debug, Default)]
 struct Contents {
     groups: BTreeMap<GroupId, GroupLog>,
@@ -125,14 +125,14 @@ impl Contents {
     }
 }
 
-/// A batch on its way to the disk.
+/// A batch that is being written to disk.
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) write: LogWrite,
     pub(crate) durable_at: u64,
 }
 
-/// The log: what was appended, and what of it would survive.
+/// The log: all appended records, and the durable ones among them.
 #[derive(Debug, Default)]
 pub(crate) struct Wal {
     current: Contents,
@@ -160,7 +160,7 @@ impl Wal {
         Some(pending)
     }
 
-    /// Power is gone: some of what was under way may have reached the disk.
+    /// Simulates a power failure. Some of the writes in flight may have reached the disk.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         let survivors = random.below(self.pending.len() as u64 + 1);
         for pending in self.pending.drain(..).take(survivors as usize) {
@@ -196,7 +196,7 @@ impl Wal {
         entries
     }
 
-    /// Cuts a log for its own reasons, as the engine may, up to what is flushed.
+    /// Compacts a log up to the flushed index without a request, as the engine may.
     pub(crate) fn cut(&mut self, group: GroupId, flushed: LogIndex) -> Option<EntryId> {
         let entry = self.durable.groups.get(&group)?.entries.get(&flushed)?.id;
         let current = self.current.groups.get(&group)?;
@@ -213,7 +213,7 @@ impl Wal {
     pub(crate) fn is_durable(&self, group: GroupId, index: LogIndex) -> bool {
         match self.durable.groups.get(&group) {
             Some(log) => index <= log.truncated.index || log.entries.contains_key(&index),
-            // Only of the dead the engine may know more than the log.
+            // The engine may be ahead of the log only for destroyed peers.
             None => self.durable.tombstones.contains_key(&group),
         }
     }
@@ -305,7 +305,7 @@ impl Lsm {
         self.current = self.durable.clone();
     }
 
-    /// Of what was written only this group's part is durable, as no engine would have it.
+    /// Makes only this group's writes durable, which no real engine would do.
     pub(crate) fn keep_only(&mut self, group: GroupId, region: &Region) {
         let data = self.current.copy(&Lists::ranges(region));
         self.durable.data.extend(data);
@@ -337,11 +337,11 @@ impl Lsm {
     }
 }
 
-/// What the shard sees of the engine. Part of it is not in memory.
+/// The shard's view of the engine. Part of the data is not in memory.
 pub(crate) struct View<'a> {
     pub(crate) image: &'a Image,
     pub(crate) random: RefCell<Random>,
-    /// One read in so many has to go to disk; 0 for none.
+    /// One read in N has to go to disk; 0 for none.
     pub(crate) miss_one_in: u64,
 }
 
@@ -365,7 +365,7 @@ impl Reader for View<'_> {
     }
 }
 
-/// What a restart hands to the shard. `files` are the received snapshots.
+/// Returns the state that a restart passes to the shard. `files` are the received snapshots.
 pub(crate) fn recover(
     wal: &mut Wal,
     lsm: &mut Lsm,

@@ -1,4 +1,4 @@
-//! How things end: requests of a peer that cannot go on, and messages that nobody should have sent.
+//! The outcomes of requests to a peer that cannot continue, and the handling of invalid messages.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn whoever_waits_is_answered_when_the_peer_cannot_go_on() {
                 (WaiterId(2), undetermined)
             ]
         );
-        // Whoever comes later is refused at once.
+        // Later requests are rejected immediately.
         let mut inbox = vec![proposal(3, LATE), read(4)];
         let effects = single.shard.run_once(&mut inbox, single.now, &Empty);
         let refused = Outcome::DefinitelyNot(refusal);
@@ -273,8 +273,9 @@ fn passed_on(effects: &Effects<Vec<u32>>) -> Vec<(PeerId, Peer)> {
     passed.flatten().collect()
 }
 
-/// `sim --seed 20137`: a promotion was applied everywhere, then one voter's disk broke and the power
-/// failed for the others. They counted by the old configuration, in which the broken one is needed.
+/// `sim --seed 20137`: a promotion was applied everywhere, then one voter's disk broke and the
+/// power failed for the others. They restarted with the old configuration, whose quorum needs the
+/// broken voter.
 #[test]
 fn that_a_membership_is_committed_is_on_record_once_it_is_applied() {
     let mut single = Single::new();

@@ -1,4 +1,4 @@
-//! What clients asked and heard, and whether that can be the truth.
+//! The clients' requests and responses, and a check that they are linearizable.
 //!
 //! A list that only grows makes linearizability easy to check: there is one final order per key,
 //! everything seen must be a prefix of it, and prefixes seen later (in real time) are not shorter.
@@ -12,7 +12,7 @@ pub(crate) struct Operation {
     /// The appended number; `None` for a read.
     pub(crate) append: Option<u32>,
     pub(crate) invoked: u64,
-    /// When it ended and how.
+    /// The operation's end time and result.
     pub(crate) ended: Option<(u64, Ending)>,
 }
 
@@ -55,7 +55,7 @@ impl History {
         operation.ended = Some((at, ending));
     }
 
-    /// Checks all against the final lists.
+    /// Checks all operations against the final lists.
     pub(crate) fn check(&self, finals: &BTreeMap<String, Vec<u32>>) -> Result<(), String> {
         let invoked: BTreeMap<u32, u64> = self
             .operations
@@ -80,7 +80,7 @@ impl History {
         Ok(())
     }
 
-    /// Real time: nothing sees less than what was known when it began.
+    /// Checks real-time order: no operation sees less than was acknowledged when it began.
     fn check_order(&self, key: &str, list: &[u32]) -> Result<(), String> {
         let mut moments: Vec<(u64, bool, &Operation)> = Vec::new();
         for operation in self

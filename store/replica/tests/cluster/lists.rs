@@ -10,7 +10,7 @@ use tinykv_replica::{
     RegionState, StateMachine,
 };
 
-/// Nothing but the count of commands, which the region's state carries along.
+/// A state machine that holds only a count of commands, which is stored in the region's state.
 #[derive(Default)]
 pub(crate) struct Lists {
     pub(crate) applied_commands: u64,
@@ -117,7 +117,7 @@ impl StateMachine for Lists {
         list.put_u32(number);
         let list = list.freeze();
         context.put(list_key, list.clone());
-        // A marker that moves, so that whatever should have been removed shows.
+        // Move a marker key, so that a missed deletion becomes visible.
         context.delete(marker_key(&key, list.len() / 4 - 1));
         context.put(marker_key(&key, list.len() / 4), Bytes::new());
         context.observe(key, ObservationKind::Put);

@@ -1,4 +1,4 @@
-//! Whole clusters of shards over a log and an engine in memory, one story per seed.
+//! Whole clusters of shards over an in-memory log and engine, with one deterministic run per seed.
 //!
 //! `TINYKV_SEEDS=A..B` (or a count) chooses the seeds. A failing one is printed with the command
 //! that repeats it.
@@ -78,8 +78,9 @@ fn same_seed_same_story() {
     }
 }
 
-/// A transfer stops proposing, applies and answers what is in flight, and only then hands over: who
-/// asked is answered, whether the transfer succeeds or its target stands still.
+/// A transfer stops proposing, applies and answers the requests in flight, and only then hands
+/// over. Every client gets a definite answer, whether the transfer succeeds or its target is
+/// paused.
 #[test]
 fn a_transfer_leaves_nobody_in_doubt() {
     let mut transfers = 0;

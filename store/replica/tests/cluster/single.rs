@@ -1,4 +1,4 @@
-//! One shard alone, told step by step what its shell and other stores have to say.
+//! Tests of a single shard that is fed events from its shell and other stores step by step.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Single {
         }
     }
 
-    /// One run; what it writes is durable at once.
+    /// Runs one event. Its records are durable immediately.
     pub(crate) fn run(&mut self, event: Event) -> Effects<Vec<u32>> {
         self.now += Duration::from_millis(1);
         let mut inbox = vec![event];
@@ -121,7 +121,7 @@ fn leading(learner: Peer) -> Single {
     single
 }
 
-/// A peer has all up to an index.
+/// Returns a reply in which a peer acknowledges the log up to `upto`.
 fn accepts(single: &Single, from: Peer, upto: LogIndex) -> Event {
     let reply = AppendReply {
         seq: Seq(0),
@@ -136,7 +136,7 @@ fn accepts(single: &Single, from: Peer, upto: LogIndex) -> Event {
     Event::Message(message(from, RegionEpoch::FIRST, body))
 }
 
-/// Damage of its store's log may leave nothing of a peer: only who knows its keys is born.
+/// Log damage may erase a peer completely, and only a message with its range can create it again.
 #[test]
 fn who_falls_silent_is_told_the_keys_once_more() {
     let other = Peer::learner(PeerId(2), StoreId(2));
@@ -257,8 +257,8 @@ fn a_damaged_peer_believes_that_it_was_removed() {
     assert!(is_destroyed(&single.run(Event::Message(gone))));
 }
 
-/// What siblings say before the split is applied here calls nobody into life: the keys are the
-/// parent's.
+/// A sibling's message creates no peer before the split is applied locally, because the keys still
+/// belong to the parent.
 #[test]
 fn sibling_message_before_the_split_is_applied() {
     let mut single = Single::new();

@@ -1,4 +1,4 @@
-//! Splits in situations that are built step by step: one store, crashes where it hurts.
+//! Splits in situations that are built step by step: one store, with crashes at critical points.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ struct Lone {
 }
 
 impl Lone {
-    /// `job_ms_max` is how long reads and drops may take.
+    /// `job_ms_max` is the maximum duration of reads and drops.
     fn new(tail_max: usize, job_ms_max: u64) -> Lone {
         let habits = Habits {
             sync_ms_max: 1,
@@ -251,7 +251,8 @@ fn stale_epoch_refused_at_apply() {
         assert_eq!(regions, parts, "who comes late learns of all parts");
     }
     assert!(lone.store.list(b"a").is_empty() && lone.store.list(b"p").is_empty());
-    // The child has what the parent had: it is open, and its machine goes on from the same bytes.
+    // The child inherits the parent's state: it is open, and its machine starts from the same
+    // bytes.
     let (_, child) = &lone.store.regions[&CHILD];
     let (_, parent) = &lone.store.regions[&PARENT];
     assert!(child.open);
@@ -288,7 +289,7 @@ fn child_waits_for_its_parent_after_a_restart() {
     });
     assert_eq!(lone.store.list(b"p"), [2, 4, 5]);
     assert_eq!(lone.store.list(b"a"), [1, 3, 6]);
-    // Nothing has been flushed yet: it can be done a second time.
+    // Nothing has been flushed yet, so the split can be replayed a second time.
     lone.restart();
     lone.until("both lead again", |lone| {
         lone.leads(CHILD) && lone.leads(PARENT)
@@ -298,8 +299,8 @@ fn child_waits_for_its_parent_after_a_restart() {
     assert_eq!(lone.store.list(b"p"), [2, 4, 5, 8]);
 }
 
-/// The engine has lost the split but not what the child became since. (Shells flush all before
-/// they install or drop; a replayed split leaves such a child alone all the same.)
+/// The engine has lost the split but not the child's later state. Shells flush everything before
+/// they install or drop, but a replayed split leaves such a child alone anyway.
 #[test]
 fn replay_of_a_split_finds_its_child_alive() {
     let mut lone = Lone::split(1_000, 0);
@@ -353,7 +354,7 @@ fn parent_destroyed_after_its_split_is_flushed() {
     lone.until("the parent is dead", |lone| {
         lone.store.dead.contains(&(group, peer))
     });
-    // Its log is gone with it: what the child began with must not be.
+    // The parent's log is gone, but the child's initial data must survive.
     lone.restart();
     assert_eq!(
         lone.store.children_waited, 0,
@@ -368,7 +369,7 @@ fn parent_destroyed_after_its_split_is_flushed() {
     assert_eq!(lone.store.list(b"p"), [2, 4, 5, 6]);
 }
 
-/// Told to go while children wait for it, the parent first does what it owes them.
+/// A parent that is removed while children wait for it first applies their split.
 #[test]
 fn a_parent_does_not_leave_its_children_waiting() {
     let mut lone = Lone::split(0, 50);

@@ -1,4 +1,4 @@
-//! One store: the shard with a shell around it that does what the effects say.
+//! One store: a shard with a shell that executes its effects.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ use crate::random::Random;
 /// Keys with values.
 pub(crate) type Pairs = Vec<(Bytes, Bytes)>;
 
-/// What leaves a store in one step.
+/// A store's output in one step.
 #[derive(Default)]
 pub(crate) struct Outbox {
     pub(crate) messages: Vec<PeerMessage>,
@@ -32,12 +32,12 @@ pub(crate) struct Outbox {
     pub(crate) heartbeats: Vec<(StoreId, Heartbeat)>,
 }
 
-/// How a store's machine behaves under this seed.
+/// The behaviour of a store's machine under this seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Habits {
     pub(crate) sync_ms_max: u64,
     pub(crate) job_ms_max: u64,
-    /// How long after a sync the shard hears of it, at most.
+    /// Maximum delay between a sync and its report to the shard.
     pub(crate) notice_ms_max: u64,
     pub(crate) miss_one_in: u64,
     pub(crate) tail_max: usize,
@@ -49,7 +49,7 @@ pub(crate) struct Habits {
     pub(crate) hibernate_after: Option<u32>,
 }
 
-/// A background job: what it changes, it changes when it ends.
+/// A background job. Its changes take effect when it ends.
 enum Job {
     Answer(Box<Event>),
     Install(SnapshotInstall),
@@ -72,26 +72,26 @@ pub(crate) struct Store {
     pub(crate) dead: BTreeSet<(GroupId, PeerId)>,
     pub(crate) leases: BTreeMap<GroupId, LeaseCell>,
     pub(crate) regions: BTreeMap<GroupId, (PeerId, Arc<RegionState>)>,
-    /// Until then the process stands still (SIGSTOP), clocks run on.
+    /// The process is paused (SIGSTOP) until this time, while clocks keep running.
     pub(crate) paused_until: u64,
     pub(crate) next_tick: u64,
     starts: u64,
     flush_wanted: bool,
-    /// Durable batches of which the shard has yet to hear, and when it does.
+    /// Durable batches not yet reported to the shard, with the time of the report.
     notices: VecDeque<(u64, PersistToken)>,
     liveness: StoreLiveness,
-    /// Groups that began to hibernate here, and how many do.
+    /// The number of groups that began to hibernate here, and the number currently hibernating.
     pub(crate) slept: usize,
     hibernating: usize,
     /// Children that a restart found before their parent had applied the split again.
     pub(crate) children_waited: usize,
-    /// Peers that died beside the installation of a snapshot.
+    /// Peers destroyed by the installation of a snapshot.
     pub(crate) overtaken: usize,
-    /// What each check found.
+    /// The result of each check.
     pub(crate) checks: Vec<Checked>,
 }
 
-/// What a replica held when it applied a check.
+/// A replica's state when it applied a check.
 pub(crate) struct Checked {
     pub(crate) check: Check,
     pub(crate) data: Vec<(Bytes, Bytes)>,
@@ -129,7 +129,7 @@ impl Store {
         store
     }
 
-    /// The local monotonic clock. It does not begin at 0, and it does not tick as others do.
+    /// Returns the local monotonic time. Each store's clock has its own offset and rate.
     pub(crate) fn clock(&self, now: u64) -> Duration {
         Duration::from_millis(1_000 * self.id.0)
             + Duration::from_micros(now * self.habits.clock_rate)
@@ -186,8 +186,8 @@ impl Store {
         self.regions.clear();
     }
 
-    /// One turn of all threads of the store. `probe` looks at the store between any two effects,
-    /// as concurrent readers do.
+    /// Runs one turn of all the store's threads. `probe` inspects the store between any two
+    /// effects, as concurrent readers do.
     pub(crate) fn turn(
         &mut self,
         now: u64,
@@ -199,7 +199,7 @@ impl Store {
         }
         while let Some(pending) = self.wal.synced(now) {
             out.messages.extend(pending.write.messages);
-            // What others answer to that may be here first.
+            // Replies from other stores may arrive before this notice.
             let earliest = self.notices.back().map_or(now, |(at, _)| *at);
             let delay = self.random.between(0, self.habits.notice_ms_max);
             self.notices
@@ -270,7 +270,7 @@ impl Store {
         self.liveness.on_unreachable(to, clock);
     }
 
-    /// A received snapshot: its files are durable before the shard hears of it.
+    /// Receives a snapshot. Its files are durable before the shard is notified.
     pub(crate) fn receive_snapshot(
         &mut self,
         message: PeerMessage,
@@ -392,7 +392,7 @@ impl Store {
         self.jobs.push((at, job));
     }
 
-    /// All that is under way in the background ends with the next turn.
+    /// Makes all background jobs end in the next turn.
     pub(crate) fn hurry_jobs(&mut self) {
         for job in &mut self.jobs {
             job.0 = 0;

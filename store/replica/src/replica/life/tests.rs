@@ -1,4 +1,4 @@
-//! Random orders of events, in search of a transition that does not exist: `become_` panics.
+//! Runs random event sequences in search of an invalid transition, at which `become_` panics.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -52,14 +52,14 @@ impl Reader for Nothing {
     }
 }
 
-/// A store and what its shell has yet to say.
+/// A store and the events that its shell has yet to deliver.
 struct World {
     shard: Shard<Map>,
     now: Duration,
     /// The next peer of each group without one.
     next_peers: BTreeMap<GroupId, PeerId>,
     ids: u64,
-    /// Rises with every word of another leader.
+    /// Increases with every message from another leader.
     term: u64,
     unpersisted: VecDeque<PersistToken>,
     answers: VecDeque<Event>,
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Both regions lead, and one is to become a part of the other.
+    /// Makes both regions lead, and starts merging one into the other.
     fn begin_merge(&mut self) {
         for _ in 0..60 {
             self.run(Event::Tick);
@@ -122,7 +122,7 @@ impl World {
         self.merge(RIGHT);
     }
 
-    /// One step. `what` chooses it, `which` its group and its outcome.
+    /// Runs one step. `what` selects the step, and `which` its group and outcome.
     fn step(&mut self, what: u8, which: u8) {
         let group = self.group(which);
         match what {
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// The peer that lives here, or one that may be created.
+    /// Returns the group's local peer, or one that may be created.
     fn here(&mut self, group: GroupId) -> PeerId {
         if let Some(peer) = self.shard.peer(group) {
             self.next_peers.remove(&group);
@@ -249,7 +249,7 @@ impl World {
         self.run(Event::Message(message));
     }
 
-    /// A snapshot of the region, which may have absorbed its neighbour.
+    /// Delivers a snapshot of the region, which may have absorbed its neighbour.
     fn snapshot(&mut self, group: GroupId, which: u8) {
         let here = Peer::learner(self.here(group), HERE);
         let mut state = self.state(group, vec![here, OTHER]);
@@ -286,7 +286,7 @@ impl World {
         self.run(Event::SnapshotReceived(Box::new(received)));
     }
 
-    /// The shell has done, or could not do, what it was asked for first.
+    /// Reports the success or failure of the shell's oldest pending job.
     fn answer(&mut self, which: u8) {
         let Some(mut answer) = self.answers.pop_front() else {
             return;
@@ -359,7 +359,7 @@ impl World {
         self.run(Event::Flushed(flushed));
     }
 
-    /// What a merge target on another shard may say at any time.
+    /// Delivers a message that a merge target on another shard may send at any time.
     fn say(&mut self, group: GroupId, which: u8) {
         let body = match which % 4 {
             0 => LocalBody::StopForSnapshot,

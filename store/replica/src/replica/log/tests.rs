@@ -23,7 +23,7 @@ impl Leader {
         Leader { log, last: 10 }
     }
 
-    /// Writes entries while the peer has `matched`, and returns the last one that is cut off.
+    /// Writes entries while the peer is at `matched`, and returns the last compacted index.
     fn write(&mut self, count: u64, matched: u64) -> u64 {
         let peer = PeerStatus {
             matched: LogIndex(matched),

@@ -1,4 +1,4 @@
-//! Clients: appends and reads, at the leader or wherever.
+//! Clients that send appends and reads, to the leader or to any store.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Cluster {
             self.random.below(KEYS_PER_GROUP)
         );
         let founder = GroupId(self.random.between(1, self.founded));
-        // Now and then somebody asks whom they knew long ago.
+        // Occasionally a client uses stale routing.
         let group = match self.group_of(&key) {
             Some(group) if !self.random.chance(10) => group,
             _ => founder,
@@ -89,7 +89,7 @@ impl Cluster {
     }
 }
 
-/// A read that asks nobody, by the rules of [`tinykv_replica::LeaseCell`].
+/// Serves a local read by the rules of [`tinykv_replica::LeaseCell`].
 pub(super) fn lease_read(
     store: &Store,
     clock: Duration,

@@ -1,4 +1,4 @@
-//! Checks: all replicas that apply one are the same there, whatever happened to them.
+//! Consistency checks: all replicas that apply a check have the same state at that entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tinykv_replica::{AdminAction, AdminCommand, AdminRequest, Check, Event, Merg
 use super::Cluster;
 use crate::store::Checked;
 
-/// A group is checked so often, in simulated milliseconds.
+/// Simulated milliseconds between the checks of one group.
 const INTERVAL_MS: u64 = 700;
-/// Each at a moment of its own.
+/// The offset between the checks of different groups.
 const APART_MS: u64 = 100;
 
 impl Cluster {
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// What replicas held, those included that applied a check once more after a crash.
+    /// Compares the replicas' checked states, including those of checks replayed after a crash.
     pub(super) fn compare(&mut self) {
         let mut seen: BTreeMap<(GroupId, u64), &Checked> = BTreeMap::new();
         for store in &self.stores {
@@ -56,8 +56,8 @@ impl Cluster {
     }
 }
 
-/// What replicas have in common. Not the machine's part: [`crate::lists::Lists`] counts on from what it
-/// last kept there when it is started anew.
+/// Returns the state that replicas must share. The machine's data is excluded, because after a
+/// restart [`crate::lists::Lists`] continues counting from the last value that it stored.
 fn shared(check: &Check) -> (&Region, bool, &Merges) {
     let state = &check.state;
     (&state.region, state.open, &state.merges)

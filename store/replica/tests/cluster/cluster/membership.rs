@@ -50,7 +50,7 @@ impl Cluster {
         self.administrate(leader, GROUP, action);
     }
 
-    /// What the leader answers at once.
+    /// Returns the leader's immediate refusal of `changes`.
     fn refusal(&mut self, changes: Vec<PeerChange>) -> Refusal {
         let leader = self.leader_store(GROUP).expect("somebody leads");
         let epoch = self.region().epoch;
@@ -179,7 +179,7 @@ fn leader_removed_by_a_joint_change_hands_over() {
     cluster.until("everybody is answered", |cluster| cluster.open.is_empty());
 }
 
-/// M11: the leader dies as soon as anybody is joint, and again as soon as the next one leads.
+/// M11: the leader crashes as soon as any peer is joint, and so does its successor once it leads.
 #[test]
 fn leader_dies_in_a_joint_membership_and_the_next_one_leaves_it() {
     let mut cluster = Cluster::with_learner();

@@ -1,4 +1,4 @@
-//! Merges: what everybody is told, and what becomes of one that is disturbed at any moment.
+//! Merges: the replies to clients, and the outcome of a merge that is disturbed at any point.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const BOTH_WAYS: [(GroupId, GroupId); 2] = [(LEFT, RIGHT), (RIGHT, LEFT)];
 const ASKER: WaiterId = WaiterId(1_000_000);
 
 impl Cluster {
-    /// Stores with some groups of three peers each, all of them led.
+    /// Creates stores with groups of three peers each, and waits until all have a leader.
     fn with_leaders(stores: u64, groups: u64, hibernate_after: Option<u32>) -> Cluster {
         let mut cluster = Cluster::calm(stores, groups, hibernate_after);
         cluster.until("all groups are led", |cluster| {
@@ -58,7 +58,7 @@ impl Cluster {
         self.administrate(leader, source, action);
     }
 
-    /// What the leader says to an event, at once.
+    /// Returns the leader's immediate answer to an event.
     pub(super) fn answer(&mut self, leader: u64, event: Event) -> Option<Outcome<Vec<u32>>> {
         let now = self.now;
         let store = &mut self.stores[leader as usize - 1];
@@ -156,7 +156,7 @@ impl Cluster {
         is_complete && self.figures.frozen > 0
     }
 
-    /// In the end everything is as it should be, whichever way the merge went.
+    /// Heals the cluster and checks that it converges, whatever the merge's outcome.
     pub(super) fn conclude(&mut self) {
         self.heal();
         let healed = self.now;
@@ -197,7 +197,7 @@ fn two_neighbours_become_one_whichever_is_the_source() {
     }
 }
 
-/// M5: the lease is void before anybody can know of the freeze, and everybody is told why.
+/// M5: the lease is revoked before any peer can learn of the freeze, and refusals state the reason.
 #[test]
 fn from_its_proposal_on_the_source_serves_nothing_and_says_why() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
@@ -206,7 +206,7 @@ fn from_its_proposal_on_the_source_serves_nothing_and_says_why() {
     let region = cluster.region_of(LEFT);
     let at = leader as usize - 1;
     assert!(cluster.stores[at].leases.contains_key(&LEFT));
-    // Nobody hears anything: the freeze is proposed and cannot be committed.
+    // Isolate the leader, so that the freeze is proposed but cannot be committed.
     for other in (1..=3).filter(|other| *other != leader) {
         cluster.cut.insert((leader, other), u64::MAX);
     }
@@ -362,7 +362,7 @@ fn no_merge_begins_while_a_peer_is_away() {
     assert_eq!(refusal, expected);
 }
 
-/// A peer of the source dies with the freeze: the merge cannot be, and both go on.
+/// A source peer crashes at the freeze, so the merge is rolled back and both regions continue.
 #[test]
 fn a_source_whose_peer_is_away_thaws() {
     for (source, target) in BOTH_WAYS {
@@ -387,7 +387,7 @@ fn a_source_whose_peer_is_away_thaws() {
         );
         cluster.append_until_acked(source, &format!("g{source}k1"));
         cluster.append_until_acked(target, &format!("g{target}k1"));
-        // The second attempt, with all of them, is another one.
+        // A second attempt with all peers is independent of the first.
         cluster.heal();
         cluster.run_for(1_000);
         cluster.ask_merge(source, target);
@@ -444,7 +444,7 @@ fn of_two_sources_for_one_target_both_end_well() {
     cluster.conclude();
 }
 
-/// Both want to become part of the other: neither may vanish.
+/// Each region tries to merge into the other. They must not both disappear.
 #[test]
 fn two_that_want_each_other_do_not_both_go() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
@@ -470,7 +470,7 @@ fn sleeping_regions_wake_to_merge() {
     cluster.conclude();
 }
 
-/// Nobody was heard for long, so it is refused; but whoever asks again finds them awake.
+/// The first request is rejected because the peers have long been silent. A retry finds them awake.
 #[test]
 fn regions_that_have_slept_for_long_merge_when_asked_again() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
@@ -490,8 +490,8 @@ fn regions_that_have_slept_for_long_merge_when_asked_again() {
     cluster.conclude();
 }
 
-/// A store is cut off from the freeze on, and the target's log is cut meanwhile: it gets a snapshot of
-/// what came of the merge, and its peer of the source dies with that. Or with the power in between.
+/// A store is partitioned from the freeze onwards while the target's log is compacted. It receives
+/// a snapshot of the merged region, which destroys its source peer. The power may fail in between.
 #[test]
 fn a_snapshot_of_the_merged_region_takes_the_source_with_it() {
     let mut overtaken = 0;
@@ -507,8 +507,8 @@ fn a_snapshot_of_the_merged_region_takes_the_source_with_it() {
     assert!(overtaken > 5, "{overtaken}");
 }
 
-/// The third store is cut off, or so slow that its peer of the target stands before the merge, waiting
-/// for the source's, while others go on.
+/// The third store is partitioned, or so slow that its target peer is still waiting for the
+/// source's at the merge entry while the others continue.
 fn overtaken_source(source: GroupId, target: GroupId, crash_after: u64, is_slow: bool) -> usize {
     let mut cluster = Cluster::empty(crate::random::Random::new(crash_after), Default::default());
     for id in 1..=3 {
@@ -569,8 +569,9 @@ fn overtaken_source(source: GroupId, target: GroupId, crash_after: u64, is_slow:
     cluster.figures.overtaken
 }
 
-/// On one store the target has yet to be split from its parent when the others have merged: its source
-/// there, told so by the dead, waits until it is there, by the split or by a snapshot.
+/// On one store, the target is not yet split from its parent when the others have merged. The
+/// source there learns of the merge from tombstones, and waits until a split or a snapshot creates
+/// the target.
 #[test]
 fn a_source_waits_for_a_target_that_is_yet_to_be_born() {
     for is_overtaken in [false, true] {
@@ -602,8 +603,8 @@ fn a_source_waits_for_a_target_that_is_yet_to_be_born() {
     }
 }
 
-/// A store is away from the freeze until the target has moved from it: nobody will absorb its peer of
-/// the source, which learns from those that died of the merge that it is a ghost.
+/// A store is down from the freeze until the target has moved off it, so its source peer is never
+/// absorbed. The tombstones of the merged peers inform that peer that it is stale.
 #[test]
 fn a_source_without_a_target_learns_of_the_merge() {
     for (source, target) in BOTH_WAYS {
@@ -657,7 +658,7 @@ fn a_source_without_a_target_learns_of_the_merge() {
     }
 }
 
-/// What may come between.
+/// A fault that may interrupt a merge.
 #[derive(Clone, Copy, Debug)]
 enum Disturbance {
     Crash(u64),
@@ -671,7 +672,7 @@ enum Disturbance {
     SplitSource,
     GrowTarget,
     GrowSource,
-    /// Placement takes the source's peer there for a ghost.
+    /// Placement considers the source's peer on that store stale.
     DestroySource(u64),
 }
 
@@ -730,7 +731,8 @@ impl Cluster {
     }
 }
 
-/// One merge, disturbed after so many turns of the stores. Says whether it came about.
+/// Runs one merge that is disturbed after `turns` turns of the stores. Returns whether it
+/// completed.
 fn disturbed(what: Disturbance, turns: u64, way: (GroupId, GroupId), leaders: (u64, u64)) -> bool {
     let (source, target) = way;
     let mut cluster = Cluster::with_leaders(4, 0, None);
@@ -773,8 +775,8 @@ fn disturbed(what: Disturbance, turns: u64, way: (GroupId, GroupId), leaders: (u
     cluster.figures.merged > 0
 }
 
-/// Whatever comes between, at whatever moment, the merge comes about or it does not; never half of it,
-/// and never both.
+/// Checks that a merge either completes or is rolled back, whatever the disturbance and its timing.
+/// It never half completes, and never does both.
 fn whatever_comes_between(what: impl Fn(u64) -> Disturbance, leaders: &[(u64, u64)]) {
     const TURNS: u64 = 26;
     let mut merged = 0;

@@ -1,4 +1,4 @@
-//! What goes wrong, and who changes memberships meanwhile.
+//! Fault injection, with concurrent membership changes.
 
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ impl Cluster {
         self.administrate(leader, group, action);
     }
 
-    /// Leaders are handed from store to store while clients write; every third target stands still.
+    /// Transfers leaders from store to store while clients write. Every third target is paused.
     pub(crate) fn transfer_under_load(&mut self, rounds: u64) {
         self.heal();
         self.patience = (20_000, 20_000);
@@ -191,7 +191,7 @@ impl Cluster {
         assert!(self.open.is_empty(), "somebody was never answered");
     }
 
-    /// Cuts a region at one or two of its keys, if it has several.
+    /// Splits a region at one or two of its keys, if it has several.
     fn split(&mut self, leader: u64, region: &Region) {
         let inside = |key: &String| {
             region.contains(key.as_bytes()) && key.as_bytes() != region.start.as_ref()
@@ -234,7 +234,7 @@ impl Cluster {
         );
     }
 
-    /// Makes a region a part of a neighbour, best of one that lives where it does.
+    /// Merges a region into a neighbour, preferably one on the same stores.
     fn merge(&mut self, leader: u64, region: &Region) {
         let touches = |other: &Region| {
             let is_left = !other.end.is_empty() && other.end == region.start;
@@ -289,7 +289,7 @@ impl Cluster {
             .push(Event::Admin(request));
     }
 
-    /// A shutdown: everybody is answered before the process is gone.
+    /// Shuts a store down. Every request is answered before the process exits.
     fn stop(&mut self, victim: u64) {
         let mut out = Outbox::default();
         let store = &mut self.stores[victim as usize - 1];

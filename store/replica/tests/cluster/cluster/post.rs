@@ -1,4 +1,4 @@
-//! The post of a script: which messages are held back, copied or lost.
+//! A script's message rules, which hold back, copy or drop messages.
 
 use tinykv_raft::{GroupId, MessageBody};
 use tinykv_replica::{MergeWord, PeerBody, PeerMessage};
@@ -21,18 +21,18 @@ const KINDS: [&str; 13] = [
     "merged",
 ];
 
-/// What becomes of a message that fits.
+/// The action for a matching message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It waits in the pen.
+    /// The message is held.
     Hold,
-    /// It is delivered, and a copy waits in the pen.
+    /// The message is delivered, and a copy is held.
     Copy,
-    /// It is lost, and the sender of a snapshot is told so.
+    /// The message is lost. The sender of a snapshot is notified.
     Lose,
 }
 
-/// Which messages are meant; `None` fits all.
+/// A message filter. `None` matches everything.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
     kind: Option<String>,
@@ -41,7 +41,7 @@ pub(super) struct Pattern {
     group: Option<GroupId>,
 }
 
-/// The rules in force, and what waits, in the order in which it came.
+/// The active rules and the held messages, in arrival order.
 #[derive(Default)]
 pub(super) struct Post {
     rules: Vec<(Verdict, Pattern)>,
@@ -49,7 +49,7 @@ pub(super) struct Post {
 }
 
 impl Pattern {
-    /// `append 1 -> 3 of 2`, each but the arrow may be `*`.
+    /// Parses a pattern such as `append 1 -> 3 of 2`. Each value may be `*`.
     pub(super) fn parse(words: &[&str]) -> Option<Pattern> {
         let [kind, from, "->", to, "of", group] = words else {
             return None;
@@ -84,7 +84,7 @@ impl Post {
         self.rules.push((verdict, pattern));
     }
 
-    /// Rules of exactly this pattern do not hold any more.
+    /// Removes the rules with exactly this pattern.
     pub(super) fn lift(&mut self, pattern: &Pattern) {
         self.rules.retain(|(_, it)| it != pattern);
     }
@@ -98,7 +98,7 @@ impl Post {
         losing.any(|rule| rule.1.fits(packet))
     }
 
-    /// What is delivered now.
+    /// Applies the rules, and returns the packet if it is to be delivered immediately.
     pub(super) fn pass(&mut self, packet: Packet) -> Option<Packet> {
         let rule = self.rules.iter().find(|rule| rule.1.fits(&packet));
         match rule.map(|rule| rule.0) {
@@ -118,7 +118,7 @@ impl Post {
         self.pen.iter().filter(|it| pattern.fits(it)).count()
     }
 
-    /// What waits and fits; it waits no longer.
+    /// Removes and returns the held packets that match.
     pub(super) fn take(&mut self, pattern: &Pattern) -> Vec<Packet> {
         let all = std::mem::take(&mut self.pen);
         let (taken, stays) = all.into_iter().partition(|it| pattern.fits(it));
@@ -136,7 +136,7 @@ impl Post {
 }
 
 impl Packet {
-    /// From which store to which.
+    /// Returns the sending and the receiving store.
     pub(super) fn way(&self) -> (u64, u64) {
         match self {
             Packet::Message(message) | Packet::Snapshot(message, ..) => {
@@ -153,7 +153,7 @@ impl Packet {
         }
     }
 
-    /// The word of the scripts for it; none for heartbeats.
+    /// Returns the packet's kind as named in scripts, or `None` for heartbeats.
     fn kind(&self) -> Option<&'static str> {
         match self {
             Packet::Message(message) => Some(kind(message)),

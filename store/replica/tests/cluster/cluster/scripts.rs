@@ -1,22 +1,22 @@
-//! Scripts of message orders (`tests/scripts/*.txt`): small clusters of production shards in which
-//! the script decides which message arrives when, what is durable when, and who dies in between.
+//! Scripts of message orders (`tests/scripts/*.txt`). They run small clusters of production shards,
+//! and control when each message arrives, when writes become durable and which stores crash.
 //!
 //! A file holds a `before` block that each of its scripts begins with, and scripts:
 //!
 //! ```text
 //! script append_to_a_removed_peer
-//! M7: the second line names the promise
+//! M7: the second line names the invariant
 //! copy append 1 -> 3 of 1        keep copies of what passes; hold, lose likewise
 //! change 1 remove 3              add N, promote N, demote N, remove N: several are a joint change
-//! await 3 destroyed 1               run until it is so, 20 s at most
+//! await 3 destroyed 1               run until it holds, 20 s at most
 //! replay append 1 -> 3 of 1      deliver what was kept
 //! run 300                        milliseconds
-//! expect not 3 has 1             is it so now?
+//! expect not 3 has 1             assert that it holds
 //! ```
 //!
-//! * Making: `stores N`, `stores N short-logs` (followers that lag need snapshots), `group N on A B C`
+//! * Setup: `stores N`, `stores N short-logs` (followers that lag need snapshots), `group N on A B C`
 //!   (keys `gNk0` to `gNk4`, regions `[gN, gN+1)`), `lead G on S`.
-//! * Asking: `put KEY` (until acknowledged), `ask KEY on S` and `read KEY on S` (no waiting), `split G
+//! * Requests: `put KEY` (until acknowledged), `ask KEY on S` and `read KEY on S` (no waiting), `split G
 //!   at KEY.. into CHILD..`, `merge A into B`, `plan A into B` and `merge planned` (as the regions were
 //!   when it was planned), `change G ..`, `transfer G to S`, `destroy G on S`, `forget G on S` (its
 //!   tombstones). `refuse TEXT: STEP`: the answer comes at once, is a refusal, and shows TEXT.
@@ -29,13 +29,14 @@
 //!   S`, `pause S`, `resume S`.
 //! * Conditions, for `await`, `expect`, each with `not` before it: `S has|serves|destroyed|leads|has-all-of
 //!   G`, `S is voter|learner|incoming|leaving|demoting of G`, `S unsynced N` (batches at least), `G lives`,
-//!   `G led`, `held KIND A -> B of G`, `frozen|thawed|merged N` (so many so far), and of a region, `G ..` as
+//!   `G led`, `held KIND A -> B of G`, `frozen|thawed|merged N` (the count so far), and of a region, `G ..` as
 //!   the newest view has it or `S sees G ..`: `over START END`, `epoch CONF_VER/VERSION`, `joint`,
 //!   `is-frozen`, `absorbed G`, `peers N`.
 //!
-//! After each step invariants are checked (one leader a term, no resurrection, one epoch one region, no
-//! overlap, one lease a key). In the end all that is held arrives, the cluster heals, and must be whole:
-//! all keys covered once, replicas equal, no ghosts, everybody answered, each key's history linearizable.
+//! Invariants are checked after each step: one leader per term, no recreated peer, one region per
+//! epoch, no overlap, one lease per key. At the end, all held messages are delivered and the
+//! cluster heals. It must then be consistent: all keys covered once, replicas equal, no stale
+//! peers, every request answered, and each key's history linearizable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -61,11 +62,11 @@ const FILES: [&str; 6] = [
     "mixed",
 ];
 
-/// One story of a file.
+/// One script of a file.
 struct Script<'a> {
     name: &'a str,
     promise: &'a str,
-    /// With what every script of the file begins, then its own.
+    /// The file's common steps, followed by the script's own.
     steps: Vec<&'a str>,
 }
 
@@ -105,7 +106,7 @@ fn group(word: &str) -> GroupId {
 }
 
 impl Cluster {
-    /// The power goes; of what was on its way to the disk the first batches had arrived.
+    /// Simulates a power failure in which only the first `batches` pending batches reach the disk.
     fn crash_keeping(&mut self, victim: u64, batches: u64) {
         let store = &mut self.stores[victim as usize - 1];
         for _ in 0..batches {
@@ -119,7 +120,7 @@ impl Cluster {
         self.open.retain(|(store, _), _| *store != victim);
     }
 
-    /// All that is held arrives, everybody goes on, and everything must be as it should.
+    /// Delivers all held messages, resumes all stores and checks that the cluster converges.
     pub(super) fn end_script(&mut self) {
         self.post.lift_all();
         self.deaf.clear();
@@ -159,7 +160,7 @@ fn run(script: &Script<'_>) {
     cluster.end_script();
 }
 
-/// Whether scripts are selected, in whichever file.
+/// Checks that the selection matches a script in some file.
 fn check_selection(wanted: &str) -> Result<(), String> {
     let texts = FILES.map(text);
     let scripts = texts.iter().flat_map(|text| parse(text));
@@ -182,7 +183,7 @@ fn check_selection(wanted: &str) -> Result<(), String> {
 
 fn run_file(name: &str) {
     let text = text(name);
-    // One script alone.
+    // Optionally run only the selected script.
     let wanted = std::env::var("TINYKV_SCRIPT").unwrap_or_default();
     if let Err(problem) = check_selection(&wanted) {
         panic!("{problem}");
@@ -237,7 +238,8 @@ fn misspelt_names_of_scripts_are_told_near_ones() {
     assert!(problem.contains("both_want_each_other"), "{problem}");
 }
 
-/// There are enough of them, each has its own name, its own steps and a promise, and ends in a check.
+/// There are enough scripts, and each has a unique name, unique steps, an invariant and a final
+/// check.
 #[test]
 fn scripts_are_many_and_each_is_its_own() {
     let mut names = BTreeSet::new();

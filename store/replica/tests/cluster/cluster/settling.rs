@@ -1,4 +1,4 @@
-//! After the healing: what must come true in the end.
+//! The conditions that must eventually hold after healing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ impl Cluster {
         }
     }
 
-    /// What placement would do about peers that nobody told that they were removed.
+    /// Destroys peers that were never notified of their removal, as placement would.
     pub(super) fn sweep_ghosts(&mut self) {
         for index in 0..self.stores.len() {
             let shard = self.stores[index].shard.as_ref().expect("healed");
@@ -58,7 +58,7 @@ impl Cluster {
                 .filter_map(|group| Some((group, shard.status(group)?.peer.id)))
                 .collect();
             for (group, peer) in here {
-                // Whoever absorbed it and lives here, too, may yet need it.
+                // A local region that absorbed this one may still need the peer.
                 let successors = self.stores[index]
                     .regions
                     .keys()
@@ -86,7 +86,8 @@ impl Cluster {
         states.any(|(_, state)| state.merges.has_absorbed(group))
     }
 
-    /// Healed, every group must serve again, its replicas must agree, and nobody may be left over.
+    /// Checks that after healing every group serves again, its replicas agree, and no stale peer
+    /// remains.
     pub(super) fn settle(&mut self) {
         for group in self.groups() {
             if self.is_absorbed(group) {
@@ -132,7 +133,7 @@ impl Cluster {
         }
     }
 
-    /// All groups on all stores, for a failing seed.
+    /// Describes all groups on all stores, for a failing seed.
     pub(super) fn picture(&self) -> String {
         let mut lines = Vec::new();
         for store in &self.stores {
@@ -145,7 +146,7 @@ impl Cluster {
         lines.join("\n")
     }
 
-    /// What is not yet as it should be in the end.
+    /// Describes a condition that has not converged yet, if any.
     pub(super) fn difference(&self) -> Option<String> {
         for group in self.groups() {
             let state = self.newest(group)?;
@@ -194,8 +195,8 @@ impl Cluster {
         finals
     }
 
-    /// What stands under an epoch is the same everywhere (M1); no store has two regions that
-    /// overlap.
+    /// Checks that an epoch identifies the same region on every store (M1), and that no store has
+    /// overlapping regions.
     pub(super) fn check_regions(&mut self) {
         let overtaken = self.stores.iter().map(|store| store.overtaken);
         self.figures.overtaken = overtaken.sum();

@@ -1,4 +1,4 @@
-//! Groups that sleep: what it costs, what wakes them, and how soon they serve again.
+//! Hibernating groups: their cost, the events that wake them, and the time until they serve again.
 
 use tinykv_raft::{GroupId, LeaderPriority};
 use tinykv_replica::{AdminAction, Event, PeerChange, StoreId};
@@ -9,7 +9,7 @@ use crate::store::{Outbox, Store};
 const GROUPS: u64 = 6;
 
 impl Cluster {
-    /// Three stores, whose groups all sleep.
+    /// Creates three stores whose groups all hibernate.
     fn hibernating() -> Cluster {
         let mut cluster = Cluster::calm(3, GROUPS, Some(10));
         cluster.until("every group leads", |cluster| {
@@ -43,7 +43,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The store with the most leaders is gone for good.
+    /// Permanently kills the store with the most leaders.
     fn kill_a_leader(&mut self) -> (u64, Vec<GroupId>) {
         let victim = (1..=3).max_by_key(|store| self.led_by(*store).len());
         let victim = victim.expect("there are stores");
@@ -101,7 +101,7 @@ fn first_read_of_a_sleeping_group_takes_one_round() {
         let leader = cluster.leader_store(group).expect("it sleeps in office");
         cluster.read(leader, group);
         let took = cluster.until("the read is answered", |cluster| cluster.open.is_empty());
-        // A message is under way for up to 15 ms here, and stores look every 5.
+        // Messages take up to 15 ms here, and stores run every 5 ms.
         assert!(took <= 50, "{took} ms");
         cluster.until("it has a lease again", |cluster| {
             cluster.holds_lease(leader, group)
@@ -111,7 +111,7 @@ fn first_read_of_a_sleeping_group_takes_one_round() {
     cluster.until("all groups sleep again", Cluster::all_sleep);
 }
 
-/// Reads in the lease pass the shard by; its shell says at each renewal that there were some.
+/// Lease reads bypass the shard. The shell reports them at each lease renewal.
 #[test]
 fn group_that_is_only_read_in_its_lease_stays_awake() {
     let mut cluster = Cluster::hibernating();
@@ -198,7 +198,7 @@ fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
     let leader = cluster.leader_store(group).expect("it sleeps in office");
     let follower = (1..=3).find(|store| *store != leader).expect("another");
     cluster.stores[follower as usize - 1].crash();
-    // With a peer down nobody sleeps: somebody has to notice how long it is silent.
+    // With a peer down the group stays awake, so that the leader can measure its silence.
     cluster.until("the leader wakes", |it| !it.sleeps(leader, group));
     cluster.pass(5_000);
     assert!(!cluster.sleeps(leader, group));
@@ -207,7 +207,7 @@ fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
     cluster.until("all groups sleep again", Cluster::all_sleep);
 }
 
-/// Every word of its removal is lost, and by the time the line is mended nobody would say another.
+/// Every message about the peer's removal is lost, and none is pending when the link is restored.
 #[test]
 fn who_slept_through_its_removal_is_told_before_the_others_sleep_again() {
     let mut cluster = Cluster::hibernating();
@@ -277,7 +277,7 @@ fn reluctant_store_hands_over_what_it_leads_hibernating() {
     });
     cluster.until("all groups sleep again", Cluster::all_sleep);
     assert!(cluster.led_by(store).is_empty());
-    // Alone with it, the others' groups still elect; and it leads what nobody else can.
+    // With only this store and one other left, every group still elects a leader.
     for other in (1..=3).filter(|other| *other != store).take(1) {
         cluster.stores[other as usize - 1].crash();
     }

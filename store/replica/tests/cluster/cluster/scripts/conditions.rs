@@ -1,4 +1,4 @@
-//! What a script can wait for, expect and rule out.
+//! The conditions that a script can wait for, expect or negate.
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{PeerRole, StoreId};
@@ -8,7 +8,7 @@ use super::super::post::Pattern;
 use super::{group, number};
 
 impl Cluster {
-    /// Whether something is so now. The words are in the documentation of the scripts.
+    /// Returns whether a condition currently holds. The scripts' documentation lists the syntax.
     pub(super) fn is_so(&self, words: &[&str]) -> bool {
         let store = |word: &&str| &self.stores[number(word) as usize - 1];
         match words {

@@ -3,7 +3,7 @@
 use super::conditions::pattern_of;
 use super::*;
 
-/// So long that nothing ends by itself.
+/// A timeout long enough never to expire.
 const NEVER_MS: u64 = 1 << 40;
 
 impl Cluster {
@@ -232,7 +232,7 @@ impl Cluster {
         self.ask(store, group, key, is_read);
     }
 
-    /// Placement says that a peer is not wanted, or that nobody asks for the dead any more.
+    /// Acts as placement, asking a store to destroy a peer or to forget its tombstones.
     fn tell_dead(&mut self, store: u64, group: GroupId, is_forgotten: bool) {
         let home = &mut self.stores[store as usize - 1];
         let events: Vec<Event> = if is_forgotten {
