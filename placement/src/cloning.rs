@@ -1,4 +1,5 @@
-//! The data directory of a clone's only placement member: its group is born over rows that are there already.
+//! Seeds the data directory of a cloned cluster's only placement member. Its group is created on
+//! top of the seeded rows.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Settings of the process, from the command line, the environment and the file.
+//! Process settings, read from the command line, the environment and the configuration file.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,13 +10,13 @@ use tinykv_node::reachable::{is_unspecified, reachable_address};
 use tinykv_node::settings::CommonArgs;
 use tinykv_raft::PeerId;
 
-/// The port when none is given.
+/// The default port.
 pub const PORT: u16 = 2379;
 
-/// The name of a member that is given none.
+/// The default member name.
 pub(crate) const NAME: &str = "placement-1";
 
-/// A member of the placement driver of TinyKV: it knows every store and region, hands out ids and
+/// A member of TinyKV's placement driver. It tracks all stores and regions, allocates ids and
 /// timestamps, and keeps every region at its replica count.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "tinykv-placement")]
@@ -28,7 +28,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME", default_value = NAME)]
     pub(crate) name: String,
 
-    /// Address to listen on: gRPC for clients, stores and members, and HTTP
+    /// Address to listen on for gRPC (clients, stores and members) and HTTP
     #[arg(long, value_name = "HOST:PORT", default_value_t = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT))]
     pub(crate) addr: SocketAddr,
 
@@ -36,16 +36,16 @@ pub struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise_addr: Option<String>,
 
-    /// Directory for the data of this member
+    /// Data directory of this member
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
 
-    /// All first members of the placement driver; the same list for each of them
-    /// [default: this member alone]
+    /// All founding members of the placement driver; give each of them the same list [default: this
+    /// member alone]
     #[arg(long, value_name = "NAME=http://HOST:PORT", value_delimiter = ',')]
     pub(crate) initial_cluster: Vec<String>,
 
-    /// Members of a group that this one was added to (`tinykv-ctl member add`), instead of
+    /// Members of an existing group to join, after `tinykv-ctl member add`; replaces
     /// --initial-cluster
     #[arg(
         long,
@@ -55,47 +55,46 @@ pub struct Args {
     )]
     pub(crate) join: Vec<String>,
 
-    /// Added to every port
+    /// Offset added to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
 }
 
-/// A member that this one knows from the start.
+/// A member that is known at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstMember {
-    /// Its id in the group. Of those that `--initial-cluster` names: its rank by name, from 1, which
-    /// every member counts the same.
+    /// The member's id in the group. For members listed in `--initial-cluster` this is the rank by
+    /// name, starting at 1, so every member computes the same ids.
     pub id: PeerId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Where it is reached, `host:port`.
+    /// The advertised address, as `host:port`.
     pub address: String,
 }
 
 impl FirstMember {
-    /// Where it is reached, with the scheme.
+    /// Returns the advertised address as a URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 }
 
-/// Whom a member knows from the start: those that found the group with it, or those that were there
-/// when it joined.
+/// The members known at startup: the founding members, or those present when this member joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// In order of their ids.
+    /// Sorted by id.
     members: Vec<FirstMember>,
-    /// Which of them is this one.
+    /// The id of this member.
     own: PeerId,
     group: u64,
     is_founding: bool,
 }
 
 impl Args {
-    /// The address to listen on, offset included.
+    /// Returns the address to listen on, including the port offset.
     ///
     /// # Errors
-    /// [`Failure::Configuration`] when the sum is no port.
+    /// [`Failure::Configuration`] if the port plus the offset exceeds 65535.
     pub fn listen_address(&self) -> Result<SocketAddr, Failure> {
         let mut address = self.addr;
         let port = address.port().checked_add(self.port_offset);
@@ -109,7 +108,7 @@ impl Args {
         Ok(address)
     }
 
-    /// The members that found the group. `bound` is where this one really listens.
+    /// Returns the founding members of the group. `bound` is this member's actual listen address.
     ///
     /// # Errors
     /// [`Failure::Configuration`] with one sentence that names the flag.
@@ -119,7 +118,8 @@ impl Args {
         if !self.initial_cluster.is_empty() || self.advertise_addr.is_some() {
             return Ok(cluster);
         }
-        // The address chosen for --addr 0.0.0.0 may be another one at the next start; the group is not.
+        // The address advertised for `--addr 0.0.0.0` may change across restarts, but the group's
+        // fingerprint must not.
         let listening = InitialCluster::parse(&self.name, &bound.to_string(), &[])?;
         Ok(InitialCluster {
             group: listening.group,
@@ -127,7 +127,7 @@ impl Args {
         })
     }
 
-    /// Where others reach this member, which listens at `bound`.
+    /// Returns the address that this member advertises when it listens on `bound`.
     ///
     /// # Errors
     /// [`Failure::Configuration`] with one sentence that names the flag.
@@ -137,7 +137,7 @@ impl Args {
                 check_address(address, "--advertise-addr")?;
                 if is_unspecified(address) {
                     return Err(Failure::configuration(format!(
-                        "--advertise-addr {address} is no address that others can reach: name one of \
+                        "--advertise-addr {address} is not reachable by others: use an address of \
                          this host"
                     )));
                 }
@@ -150,14 +150,14 @@ impl Args {
         }
     }
 
-    /// Where --initial-cluster says that this member is reached.
+    /// Returns this member's address as listed in `--initial-cluster`.
     fn listed_address(&self) -> Option<String> {
         let entries = self.initial_cluster.iter().map(|entry| parse_entry(entry));
         let mut entries = entries.flatten();
         entries.find_map(|(name, address)| (name == self.name).then_some(address))
     }
 
-    /// Whom to ask about the group that this member joins; none: it founds one.
+    /// Returns the addresses given in `--join`. The list is empty for a founding member.
     ///
     /// # Errors
     /// [`Failure::Configuration`] with one sentence that names the flag.
@@ -173,10 +173,10 @@ impl Args {
 }
 
 impl InitialCluster {
-    /// Reads `NAME=http://HOST:PORT` entries; none at all means the own member alone.
+    /// Parses `NAME=http://HOST:PORT` entries. An empty list yields a group of only this member.
     ///
     /// # Errors
-    /// [`Failure::Configuration`] with one sentence that names what is wrong.
+    /// [`Failure::Configuration`] with one sentence that describes the problem.
     pub fn parse(
         own_name: &str,
         own_address: &str,
@@ -224,7 +224,7 @@ impl InitialCluster {
         })
     }
 
-    /// Those that were there when this member joined, whose `group` it is.
+    /// Creates the member list for a member that joined the group with fingerprint `group`.
     pub(crate) fn joined(group: u64, own: FirstMember, others: Vec<FirstMember>) -> InitialCluster {
         let id = own.id;
         let mut members = others;
@@ -238,17 +238,17 @@ impl InitialCluster {
         }
     }
 
-    /// Whether this member is one of those that found the group.
+    /// Returns whether this member is a founding member of the group.
     pub fn is_founding(&self) -> bool {
         self.is_founding
     }
 
-    /// All of them, in order of their ids.
+    /// Returns all members, sorted by id.
     pub fn members(&self) -> &[FirstMember] {
         &self.members
     }
 
-    /// This member.
+    /// Returns this member.
     pub fn own(&self) -> &FirstMember {
         self.members
             .iter()
@@ -256,16 +256,17 @@ impl InitialCluster {
             .expect("it is among them")
     }
 
-    /// A number that the members of a group share: what keeps two groups that are being set up from
-    /// talking to each other. Made of the list that founded it, and told to those that join. Not the
-    /// cluster's id, which is random and agreed on in the log. Never 0.
+    /// Returns the group's fingerprint, which is never 0. It keeps two groups from communicating
+    /// with each other during setup. It is computed from the list of founding members and sent to
+    /// members that join later. It differs from the cluster id, which is random and agreed on
+    /// through the log.
     pub fn fingerprint(&self) -> u64 {
         self.group
     }
 }
 
 fn fingerprint(members: &[FirstMember]) -> u64 {
-    // FNV-1a: fixed for ever, because it stands in data directories.
+    // FNV-1a. The algorithm must never change, because data directories store its result.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for member in members {
         let (name, address) = (member.name.bytes(), member.address.bytes());

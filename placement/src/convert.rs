@@ -1,5 +1,6 @@
-//! Between the messages on the wire and the values inside. Proto types stop here. Public for whoever
-//! puts messages between a coordinator and its stores without the gRPC of the service.
+//! Conversions between wire messages and internal types. Proto types go no further than this
+//! module. It is public for callers that connect a coordinator to its stores without the gRPC
+//! service.
 
 mod ids;
 mod operators;
@@ -24,7 +25,7 @@ pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub use operators::manual_from_proto;
 pub use remains::{remains_from_proto, removed_to_proto};
 
-/// A peer as clients and stores are told of it.
+/// Converts a peer into the message sent to clients and stores.
 pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
     let role = match peer.role {
         PeerRole::Voter => metapb::PeerRole::Voter,
@@ -60,7 +61,8 @@ fn peer_from_proto(peer: &metapb::Peer) -> Result<Peer, String> {
     })
 }
 
-/// A region as the asker has to see it; `None` if it is empty in that view.
+/// Converts a region into the key encoding that the client expects. Returns `None` if its range is
+/// empty in that encoding.
 pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
     let seen = Bounds::new(&region.start, &region.end).seen_by(asker)?;
     Some(metapb::Region {
@@ -79,7 +81,7 @@ fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
     }
 }
 
-/// A region as a store or an operator describes it.
+/// Parses a region sent by a store or an administrator.
 ///
 /// # Errors
 /// One sentence that says what is missing or unknown.
@@ -96,7 +98,7 @@ pub fn region_from_proto(region: &metapb::Region) -> Result<Region, String> {
     peers.sort_by_key(|peer| peer.id);
     Ok(Region {
         id: GroupId(region.id),
-        // Copied: what is kept may not pin the buffer of a whole request.
+        // Copied, so that the stored keys do not pin the buffer of the whole request.
         start: bytes::Bytes::copy_from_slice(&region.start_key),
         end: bytes::Bytes::copy_from_slice(&region.end_key),
         epoch: RegionEpoch {
@@ -107,7 +109,8 @@ pub fn region_from_proto(region: &metapb::Region) -> Result<Region, String> {
     })
 }
 
-/// The store a request registers: its description and who its header says it is.
+/// Builds the record of a registering store from its description and the identity in the request
+/// header.
 pub(crate) fn store_from_proto(
     store: &metapb::Store,
     header: &pdpb::RequestHeader,
@@ -168,7 +171,7 @@ pub(crate) fn store_to_proto(store: &StoreRecord) -> metapb::Store {
     }
 }
 
-/// What a store says about itself; nothing where it is silent.
+/// Extracts a store's statistics from its heartbeat. Missing fields take their default values.
 pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
     let silent = pdpb::StoreStats::default();
     let stats = heartbeat.stats.as_ref().unwrap_or(&silent);
@@ -194,7 +197,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
     }
 }
 
-/// Stores that one store may tell about as unreachable.
+/// Maximum number of unreachable stores accepted from one heartbeat.
 const UNREACHED_MAX: usize = 64;
 
 fn unreached(told: &[pdpb::UnreachableStore]) -> Vec<Unreached> {
@@ -207,7 +210,7 @@ fn unreached(told: &[pdpb::UnreachableStore]) -> Vec<Unreached> {
     told.collect()
 }
 
-/// Characters of an address or a reason that are kept.
+/// Maximum stored length of an address or a reason, in characters.
 const TEXT_MAX: usize = 300;
 
 pub(crate) fn stats_to_proto(id: StoreId, stats: &StoreStats) -> pdpb::StoreStats {
@@ -224,10 +227,10 @@ pub(crate) fn stats_to_proto(id: StoreId, stats: &StoreStats) -> pdpb::StoreStat
     }
 }
 
-/// What a region's leader reports.
+/// Parses the heartbeat of a region's leader.
 ///
 /// # Errors
-/// One sentence that says what is missing or does not fit.
+/// One sentence that says what is missing or inconsistent.
 pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<RegionReport, String> {
     let region = request
         .region
@@ -240,7 +243,7 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
         .ok_or_else(|| format!("the heartbeat of region {} names no leader", region.id))?;
     let leader = region.peer(PeerId(leader.id)).ok_or_else(|| {
         format!(
-            "the leader {} of region {} is none of its peers",
+            "the leader {} of region {} is not one of its peers",
             leader.id, region.id
         )
     })?;
@@ -272,7 +275,7 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
     })
 }
 
-/// What was read and written over the interval of a heartbeat, if it names one.
+/// Returns the read and write traffic during a heartbeat's interval, if the heartbeat has one.
 fn counted(request: &pdpb::RegionHeartbeatRequest) -> Option<Counted> {
     let interval = request.interval?;
     let (start, end) = (interval.start_timestamp, interval.end_timestamp);
@@ -316,7 +319,7 @@ pub(crate) fn down_to_proto(region: &RegionView) -> Vec<pdpb::PeerStats> {
         .collect()
 }
 
-/// What a leader is told to do, on the stream of its heartbeats.
+/// Converts an order into a response on the leader's heartbeat stream.
 pub fn order_to_proto(order: &Order) -> pdpb::RegionHeartbeatResponse {
     let mut response = pdpb::RegionHeartbeatResponse {
         region_id: order.region.0,

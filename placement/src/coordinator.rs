@@ -1,19 +1,21 @@
-//! The coordinator: what the leader of placement makes of heartbeats, pure.
+//! The coordinator: the placement leader's handling of heartbeats, without I/O.
 //!
-//! It holds the view, the operators under way and those that ended lately, and turns what comes
-//! in (heartbeats, splits, operators by hand, time) into [`Order`]s for the leaders of regions. It has no
-//! clock and sends nothing: its owner (the leader loop) passes `now` and
-//! the replicated [`State`], proposes the commands, and carries the orders to the stores. An
-//! order that is lost costs nothing: it comes again until a heartbeat shows its effect.
+//! The coordinator holds the view, the running operators and the recently ended ones. It turns its
+//! inputs (heartbeats, splits, manual operators, time) into [`Order`]s for region leaders. It has
+//! no clock and sends nothing: its owner, the leader loop, passes in `now` and the replicated
+//! [`State`], proposes the commands, and delivers the orders to the stores. A lost order is
+//! harmless, because it is resent until a heartbeat shows its effect.
 //!
-//! A region's heartbeat takes three steps: [`State::route_update`] says whether a command has to
-//! be replicated first, or refuses the report; once that is applied,
-//! [`Coordinator::on_region_heartbeat`] takes the report over and returns orders. Planning is
-//! likewise: [`Coordinator::plan_if_due`] returns decisions, the owner gets ids for each, and
-//! [`Coordinator::admit`] begins its operator. [`Coordinator::resend_orders`] is for the passing of time.
+//! A region heartbeat is handled in three steps. [`State::route_update`] rejects the report or
+//! decides whether a command must be replicated first. The owner then gets that command applied.
+//! Finally, [`Coordinator::on_region_heartbeat`] records the report and returns orders. Planning is
+//! similar: [`Coordinator::plan_if_due`] returns decisions, the owner allocates ids for each, and
+//! [`Coordinator::admit`] starts its operator. [`Coordinator::resend_orders`] handles timeouts and
+//! retries.
 //!
-//! All of this is volatile: it ends with the leadership. So do operators asked for by hand; what
-//! they had done stays, and [`Coordinator::find`] knows nothing of them afterwards.
+//! All of this state is volatile and is dropped when the leadership ends, including manual
+//! operators. Their completed steps stay in effect, but [`Coordinator::find`] cannot return them
+//! afterwards.
 
 mod drains;
 mod history;
@@ -44,13 +46,13 @@ use drains::Drains;
 use history::History;
 use tombstones::Tombstones;
 
-/// An order is repeated after this long if no heartbeat has shown its effect.
+/// Time after which an order is resent if no heartbeat has shown its effect.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// A plan is made this often even if nothing is known to have happened: time itself matters.
+/// Interval between plans in the absence of events. Some decisions depend on elapsed time alone.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Stores, regions, operators; see the module.
+/// The leader's volatile state of stores, regions and operators. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     view: ClusterView,
@@ -58,23 +60,24 @@ pub struct Coordinator {
     refusals: VecDeque<Refused>,
     drains: Drains,
     tombstones: Tombstones,
-    /// Something happened that a new plan should look at.
+    /// Whether an event since the last plan calls for a new one.
     replan: bool,
-    /// When the last plan was made.
+    /// The time of the last plan.
     planned_at: Duration,
 }
 
-/// What a heartbeat or a split came to.
+/// The result of processing a heartbeat or a split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// What to tell leaders of regions.
+    /// Orders to send to region leaders.
     pub orders: Vec<Order>,
-    /// Whether a route, a leader or the state of a store changed: whoever waits may look again.
+    /// Whether a route, a leader or a store's state changed, so that waiting requests should check
+    /// again.
     pub changed: bool,
 }
 
 impl Coordinator {
-    /// One that has heard nobody yet.
+    /// Creates a coordinator that has received no heartbeats yet.
     pub fn new(state: &State, now: Duration) -> Coordinator {
         Coordinator {
             view: ClusterView::new(state, now),
@@ -87,12 +90,12 @@ impl Coordinator {
         }
     }
 
-    /// Stores, regions and running operators.
+    /// Returns the view of stores, regions and running operators.
     pub fn view(&self) -> &ClusterView {
         &self.view
     }
 
-    /// Takes over what a command changed about stores, settings, or, at bootstrap, regions.
+    /// Updates the view after a command changed stores, settings or, at bootstrap, regions.
     pub fn follow(&mut self, state: &State) {
         self.view.follow_stores(state, self.planned_at);
         if self.view.regions.is_empty() {
@@ -104,7 +107,7 @@ impl Coordinator {
         self.replan = true;
     }
 
-    /// A store's heartbeat; says whether that changed the state of the store, and to what.
+    /// Handles a store heartbeat. Returns the store's state and whether the heartbeat changed it.
     pub fn on_store_heartbeat(
         &mut self,
         store: StoreId,
@@ -124,19 +127,21 @@ impl Coordinator {
         (after, before != after)
     }
 
-    /// What a store tells of removed peers with its heartbeat; says which tombstones may go.
+    /// Handles the report on removed peers in a store's heartbeat. Returns the tombstones that the
+    /// store may delete.
     pub fn on_remains(&mut self, store: StoreId, remains: &Remains, now: Duration) -> Collected {
         self.tombstones.hear(store, remains, &self.view, now)
     }
 
-    /// The stream of a store's heartbeats broke.
+    /// Handles the end of a store's heartbeat stream.
     pub fn on_stream_ended(&mut self, store: StoreId) {
         self.view.on_stream_ended(store);
         self.replan = true;
     }
 
-    /// A heartbeat of a region whose description is in the routes of `state` by now; `removed` are
-    /// regions it took the place of. One that a newer route overtook on its way is dropped.
+    /// Handles the heartbeat of a region whose description is already in the routes of `state`.
+    /// `removed` lists the regions that it replaced. The heartbeat is dropped if a newer route has
+    /// superseded it in the meantime.
     pub fn on_region_heartbeat(
         &mut self,
         report: RegionReport,
@@ -170,7 +175,7 @@ impl Coordinator {
         Ok(heard)
     }
 
-    /// All parts of a split, which are in the routes of `state` by now.
+    /// Handles a split. All of its `parts` are already in the routes of `state`.
     pub fn on_split(
         &mut self,
         parts: &[Region],
@@ -193,7 +198,7 @@ impl Coordinator {
         heard
     }
 
-    /// Regions that newer ones took the place of; one that has come back since stays.
+    /// Removes replaced regions from the view, except those that are in the routes again.
     fn forget(&mut self, removed: &[GroupId], state: &State) {
         for id in removed {
             if state.routes().region(*id).is_none() {
@@ -202,14 +207,14 @@ impl Coordinator {
         }
     }
 
-    /// What others can see change: leader, epoch, who is behind or away.
+    /// Returns the externally visible state of a region: leader, epoch, and pending and down peers.
     fn visible(&self, id: GroupId) -> Option<impl PartialEq + use<>> {
         let known = self.view.regions.get(&id)?;
         let pending = known.pending.clone();
         Some((known.leader, known.region.epoch, pending, known.down.len()))
     }
 
-    /// Asks the operators of these regions what comes next, and those that wait for new regions.
+    /// Advances the operators of these regions, and the split operators that wait for new regions.
     fn settle(
         &mut self,
         ids: &[GroupId],
@@ -219,7 +224,7 @@ impl Coordinator {
     ) -> Heard {
         let splits = self.view.operators.values().filter(|operator| {
             let split = matches!(operator.remaining().first(), Some(Step::Split { .. }));
-            // Only those whose region was split are waiting; the others would repeat an order.
+            // Only operators whose region has split are waiting. The others would repeat an order.
             split
                 && self
                     .view
@@ -240,12 +245,12 @@ impl Coordinator {
         }
     }
 
-    /// Whether something happened that a plan should look at.
+    /// Returns whether an event since the last plan calls for a new one.
     pub fn wants_plan(&self) -> bool {
         self.replan
     }
 
-    /// What is to be done now, without what is under way, if it is time to think about it.
+    /// Returns new decisions if a plan is due. Work that is already in progress is not included.
     pub fn plan_if_due(&mut self, settings: &Settings, now: Duration) -> Vec<Decision> {
         let due = now.saturating_sub(self.planned_at) >= PLAN_INTERVAL;
         if !self.replan && !due {
@@ -258,8 +263,8 @@ impl Coordinator {
         planned
     }
 
-    /// Makes an operator of a decision, unless the region has changed or is busy by now, and
-    /// returns its first order.
+    /// Starts an operator for a decision and returns its first order. Does nothing if the region
+    /// has changed or become busy since the decision.
     pub fn admit(
         &mut self,
         decision: Decision,
@@ -289,8 +294,8 @@ impl Coordinator {
         self.advance(region, settings, now)
     }
 
-    /// Begins what was asked for by hand; returns its first order. The operator is found by its
-    /// id afterwards, whether it is under way or over already.
+    /// Starts a manual operator and returns its first order. The operator can then be found by its
+    /// id, whether it is running or has already ended.
     pub fn admit_manual(
         &mut self,
         region: GroupId,
@@ -314,7 +319,7 @@ impl Coordinator {
         Ok(self.admit(decision, ids, settings, now))
     }
 
-    /// Ends an operator. What it has done so far stays; no further order comes.
+    /// Cancels an operator. Its completed steps stay in effect, and it sends no further orders.
     pub fn cancel(&mut self, which: Which, now: Duration) -> Result<Ended, CancelRefusal> {
         let running = self.view.operators.values().find(|operator| match which {
             Which::Operator(id) => operator.id == id,
@@ -329,7 +334,8 @@ impl Coordinator {
         Ok(ended)
     }
 
-    /// Ends operators that took too long, and repeats orders nobody has shown an effect of.
+    /// Ends operators that have timed out, and returns the orders to resend because they have had
+    /// no effect yet.
     pub fn resend_orders(&mut self, settings: &Settings, now: Duration) -> Vec<Order> {
         let waiting: Vec<GroupId> = self
             .view
@@ -344,7 +350,8 @@ impl Coordinator {
             .collect()
     }
 
-    /// What the operator of a region wants now, if it has one. An operator that is over leaves.
+    /// Advances the region's operator, if any, and returns its next order. A finished operator is
+    /// moved to the history.
     fn advance(&mut self, region: GroupId, settings: &Settings, now: Duration) -> Option<Order> {
         let mut operator = self.view.operators.take(region)?;
         match operator.advance(&self.view, settings, now) {
@@ -367,9 +374,10 @@ impl Coordinator {
     fn end(&mut self, operator: Operator, ending: Ending, now: Duration) -> Ended {
         if operator.reason.rule == Rule::Manual {
             match operator.action {
-                // No rule could undo it.
+                // No rule can undo a split or a merge.
                 Action::Split { .. } | Action::Merge { .. } => {}
-                // A region that was not whole lacks what nobody took, and may take no writes yet.
+                // Only if the region had all its replicas. Otherwise it also lacks replicas that
+                // were not removed manually, and may not accept writes yet.
                 Action::RemovePeer { .. } if operator.was_whole => {
                     self.view.leave_lacking(operator.region, now);
                 }
@@ -402,25 +410,25 @@ impl Coordinator {
         ended
     }
 
-    /// Looks at the stores that leave; returns those with nothing left on them for long enough,
-    /// which may become tombstones.
+    /// Checks the draining stores. Returns those that have been empty long enough to become
+    /// tombstones.
     pub fn look_at_drains(&mut self, state: &State, now: Duration) -> Vec<StoreId> {
         self.drains.look(state, &self.view, now)
     }
 
-    /// What is left on a store, and how fast it becomes less.
+    /// Returns the data left on a store and the pace of its drain.
     pub fn drain(&self, store: StoreId, settings: &Settings, now: Duration) -> (Remaining, Pace) {
         let left = remaining(&self.view, settings, store, now);
         let pace = self.drains.pace(store, left.regions, now);
         (left, pace)
     }
 
-    /// Operators that ended, oldest first.
+    /// Returns the ended operators, oldest first.
     pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Ended> {
         self.history.iter()
     }
 
-    /// An operator under way, or one that ended and is remembered.
+    /// Finds an operator by id among the running ones and in the history.
     pub fn find(&self, id: u64) -> Option<Found<'_>> {
         let mut running = self.view.operators.values();
         match running.find(|operator| operator.id == id) {
@@ -430,7 +438,7 @@ impl Coordinator {
     }
 }
 
-/// Whether the region of a split operator has been split since.
+/// Returns whether the region of a split operator has split since the operator was created.
 fn is_past(operator: &Operator, version: u64) -> bool {
     operator
         .remaining()

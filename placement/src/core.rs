@@ -1,6 +1,6 @@
-//! A member of the placement group without sockets, threads and clocks of its own: the leader loop, the
-//! registration and the services over a [`Platform`]. [`crate::process`] runs it as a process, the
-//! simulator as tasks that it polls.
+//! A placement member without sockets, threads or clocks of its own: the leader loop, the
+//! registration and the services on top of a [`Platform`]. [`crate::process`] runs it as a process,
+//! and the simulator polls it as tasks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,25 +26,25 @@ pub use crate::platform::{Platform, PlatformFuture};
 pub use crate::resolver::MemberResolver;
 pub use crate::service::Service;
 
-/// What a member is made of.
+/// The inputs for constructing a member.
 pub struct CoreParts {
-    /// What it runs on.
+    /// The platform that the member runs on.
     pub platform: Arc<dyn Platform>,
-    /// The replicated state as applied here.
+    /// The replicated state as applied on this member.
     pub state: SharedState,
-    /// The members known from the start, this one among them.
+    /// The members known at startup, including this one.
     pub cluster: InitialCluster,
-    /// The members that it met or was told of.
+    /// The members that this one has contacted or learned about.
     pub known_members: Arc<KnownMembers>,
-    /// Its data directory and this start of it.
+    /// The identity of the data directory and of the current start.
     pub identity: Identity,
-    /// The directory, named where it is refused.
+    /// The path of the data directory, for error messages.
     pub data_dir: PathBuf,
-    /// Whether no peer lives or ever lived in the directory.
+    /// Whether the data directory has never held a peer.
     pub is_new: bool,
 }
 
-/// See the module.
+/// A placement member. See the module documentation.
 pub struct Core {
     leader_loop: Arc<LeaderLoop>,
     service: Service,
@@ -52,7 +52,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// A member that does nothing until [`Core::run`].
+    /// Creates a member. It stays idle until [`Core::run`].
     pub fn new(parts: CoreParts) -> Core {
         let CoreParts {
             platform,
@@ -89,7 +89,7 @@ impl Core {
         }
     }
 
-    /// What the member answers.
+    /// Returns the member's RPC service.
     pub fn service(&self) -> Service {
         self.service.clone()
     }
@@ -98,8 +98,9 @@ impl Core {
         &self.leader_loop
     }
 
-    /// The two tasks of a member, which work until asked to stop: the leader loop, and the registration,
-    /// which fails when the data directory may not take part.
+    /// Returns the member's two tasks, the leader loop and the registration, which run until `stop`
+    /// is requested. The registration fails if the data directory is not allowed to participate in
+    /// the group.
     pub fn run(
         self,
         stop: Stop,
@@ -115,7 +116,7 @@ impl Core {
     }
 }
 
-/// The group's first state; all founding members make the same.
+/// Returns the group's initial state, which is the same for all founding members.
 fn birth(cluster: &InitialCluster) -> Birth {
     let peer = |id: PeerId| Peer::voter(id, StoreId(id.0));
     let region = Region {
@@ -132,7 +133,7 @@ fn birth(cluster: &InitialCluster) -> Birth {
         peer: peer(cluster.own().id),
         state: RegionState {
             region,
-            // The members are all there from the start: nothing to wait for.
+            // All members exist from the start, so the group need not wait for any.
             open: true,
             ..RegionState::default()
         },

@@ -1,11 +1,12 @@
-//! Transactions that wait for each other.
+//! Deadlock detection for transactions.
 //!
-//! Each store reports who waits there for whose lock. Together the waits make a graph, and a circle in it is a
-//! deadlock, unless one wait had ended before another one began. So only waits count that were there at the same
-//! moment: those of one report, or those that each store has reported before and after that moment. The youngest
-//! transaction of a circle gives up, as it has the least to repeat. The store where it waits is told.
+//! Each store reports which transactions wait for which locks. Together the waits form a graph. A
+//! cycle in it is a deadlock, unless one wait ended before another began. Only simultaneous waits
+//! therefore count: those in a single report, or those that each store reported both before and
+//! after a common moment. The youngest transaction in a cycle is aborted, because it has the least
+//! work to redo. The store on which it waits is notified.
 //!
-//! All this is forgotten with the leadership, and told anew within two reports.
+//! This state is dropped when the leadership ends, and is rebuilt within two reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,21 +14,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_replica::StoreId;
 
-/// A store that waits for locks reports several times in this time. Otherwise it is gone, and its waits with it.
+/// Age at which a report and its waits expire. A live store with waiting transactions reports
+/// several times within this period.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A transaction waits for another one. Both are named by their starts.
+/// A wait of one transaction for another. Both are identified by their start timestamps.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockWait {
     /// The transaction that waits.
     pub waiter: u64,
-    /// The transaction that has the key.
+    /// The transaction that holds the lock.
     pub holder: u64,
     /// The locked key.
     pub key: Bytes,
 }
 
-/// The waits of all stores.
+/// The lock waits of all stores.
 #[derive(Debug, Default)]
 pub struct LockWaits {
     reports: BTreeMap<StoreId, Report>,
@@ -37,15 +39,17 @@ pub struct LockWaits {
 #[derive(Debug)]
 struct Report {
     arrived: Duration,
-    /// When the report before it arrived. All waits of both were there from then until this one was sent.
+    /// The arrival time of the previous report. Waits listed in both reports existed from then
+    /// until this one was sent.
     previous: Option<Duration>,
-    /// Each wait, and when it was reported first.
+    /// Each wait, with the time it was first reported.
     waits: BTreeMap<LockWait, Duration>,
 }
 
 impl LockWaits {
-    /// Takes the waits of a store, which has been told the answer to its previous report if this one `follows`.
-    /// Returns the circles whose youngest transaction waits there, each beginning with its wait.
+    /// Records a store's waits. `follows` is true if the store has received the response to its
+    /// previous report. Returns the cycles whose youngest transaction waits on this store, each
+    /// starting with that transaction's wait.
     pub fn on_report(
         &mut self,
         store: StoreId,
@@ -86,7 +90,7 @@ impl LockWaits {
     }
 }
 
-/// Waits that were there at one moment, by who waits.
+/// A set of simultaneous waits, indexed by waiter.
 struct Graph<'a>(BTreeMap<u64, Vec<&'a LockWait>>);
 
 impl<'a> Graph<'a> {
@@ -98,13 +102,14 @@ impl<'a> Graph<'a> {
         Graph(graph)
     }
 
-    /// A circle that begins with this wait, and in which nobody is younger than who waits here.
+    /// Finds a cycle that starts with `first` and in which `first.waiter` is the youngest
+    /// transaction.
     fn circle(&self, first: &'a LockWait) -> Option<Vec<LockWait>> {
         let youngest = first.waiter;
         if first.holder > youngest || !self.0.get(&youngest)?.contains(&first) {
             return None;
         }
-        // Each transaction on the way, and the wait by which it was reached.
+        // Maps each visited transaction to the wait that led to it.
         let mut reached = BTreeMap::from([(first.holder, first)]);
         let mut ends = vec![first.holder];
         while let Some(end) = ends.pop() {
@@ -123,7 +128,7 @@ impl<'a> Graph<'a> {
     }
 }
 
-/// The waits by which the first transaction was reached from itself, in their order.
+/// Returns the waits of the cycle that starts with `first`, in order.
 fn path(reached: &BTreeMap<u64, &LockWait>, first: &LockWait) -> Vec<LockWait> {
     let mut path = Vec::new();
     let mut end = first.waiter;

@@ -1,4 +1,4 @@
-//! The placement group as this member takes part in it: propose, who leads, the clock.
+//! This member's handle to the placement Raft group: proposals, the current leader and the clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,46 +14,47 @@ use crate::platform::Platform;
 use crate::state::{Command, Reply};
 use crate::timestamps::clock::PhysicalClock;
 
-/// The one group of a placement process.
+/// The id of the only Raft group in a placement process.
 pub(crate) const GROUP: GroupId = GroupId(1);
 
-/// A proposal is answered by then.
+/// Timeout for a proposal.
 const PROPOSE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// A step of a change of members is taken by then; the leader has other things to do.
+/// Timeout for one step of a membership change. It is short because the step blocks the leader's
+/// other work.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Why a command has no reply.
+/// The reason why a proposal produced no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum ProposeError {
-    /// It was not proposed: another member leads, or none.
+    /// The command was not proposed, because this member is not the leader.
     #[error("this member does not lead the placement group")]
     NotLeader,
-    /// It was not proposed for another reason.
+    /// The command was not proposed for another reason.
     #[error("the placement group cannot take commands now: {0}")]
     Refused(String),
-    /// It may be applied or not. Every command of ours may be repeated.
+    /// The command may or may not have been applied. Every placement command is safe to retry.
     #[error("whether the command was applied is not known: {0}")]
     Undetermined(String),
 }
 
-/// This member's share in the group.
+/// This member's handle to the Raft group.
 #[derive(Clone)]
 pub(crate) struct Group {
     platform: Arc<dyn Platform>,
     state: SharedState,
-    /// Placement's time as this member knows it.
+    /// This member's copy of placement's clock.
     clock: Arc<Mutex<PhysicalClock>>,
 }
 
-/// Who leads, as far as this member knows.
+/// The group's leader, as far as this member knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownLeader {
-    /// The latest term this member knows.
+    /// The latest term known to this member.
     pub(crate) term: Term,
-    /// Its leader.
+    /// The leader of that term.
     pub(crate) leader: Option<PeerId>,
-    /// Whether that is this member.
+    /// Whether this member is the leader.
     pub(crate) leads: bool,
 }
 
@@ -66,32 +67,32 @@ impl Group {
         }
     }
 
-    /// What this member runs on.
+    /// Returns the platform that this member runs on.
     pub(crate) fn platform(&self) -> &dyn Platform {
         self.platform.as_ref()
     }
 
-    /// The replicated state as applied here.
+    /// Returns the replicated state as applied on this member.
     pub(crate) fn state(&self) -> &SharedState {
         &self.state
     }
 
-    /// The monotonic clock.
+    /// Returns the monotonic time.
     pub(crate) fn now(&self) -> Duration {
         self.platform.env().now()
     }
 
-    /// The wall clock, since the Unix epoch: what placement's time is corrected by.
+    /// Returns the wall-clock time since the Unix epoch. It is used to correct placement's time.
     pub(crate) fn wall_clock(&self) -> Duration {
         self.platform.env().wall_clock()
     }
 
-    /// Waits that long.
+    /// Sleeps for `time`.
     pub(crate) async fn sleep(&self, time: Duration) {
         self.platform.sleep(time).await;
     }
 
-    /// What `work` comes to, unless it takes longer than `limit`.
+    /// Returns the output of `work`, or `None` if it takes longer than `limit`.
     pub(crate) async fn within<T>(
         &self,
         limit: Duration,
@@ -104,23 +105,24 @@ impl Group {
         }
     }
 
-    /// Placement's time as this member knows it; held for work in memory only.
+    /// Locks this member's copy of placement's clock. Hold the guard only for in-memory work.
     pub(crate) fn clock(&self) -> MutexGuard<'_, PhysicalClock> {
         self.clock.lock()
     }
 
-    /// The leader's time in milliseconds since the Unix epoch; 0 while it is undecided.
+    /// Returns the leader's time in milliseconds since the Unix epoch, or 0 if it is not
+    /// established yet.
     pub(crate) fn time_ms(&self) -> u64 {
         let (wall, now) = (self.wall_clock(), self.now());
         self.clock().follow(wall, now).map_or(0, millis)
     }
 
-    /// A number nobody can guess, not 0.
+    /// Returns an unpredictable nonzero number.
     pub(crate) fn random(&self) -> u64 {
         self.platform.env().random_u64().max(1)
     }
 
-    /// Who leads.
+    /// Returns the current term and leader, as far as this member knows.
     pub(crate) fn known_leader(&self) -> KnownLeader {
         let peer = self.platform.peer();
         peer.map_or_else(KnownLeader::default, |peer| KnownLeader {
@@ -130,15 +132,15 @@ impl Group {
         })
     }
 
-    /// The group as a region, as applied here: who its members are to Raft.
+    /// Returns the group's Raft membership as a region, as applied on this member.
     pub(crate) fn region(&self) -> Option<Region> {
         Some(self.platform.peer()?.state.as_ref()?.region.clone())
     }
 
-    /// Takes one step of a change of members.
+    /// Executes one step of a membership change.
     ///
     /// # Errors
-    /// Why it was not taken, as a clause; it may be taken again.
+    /// A clause that explains the failure. The step may be retried.
     pub(crate) async fn change_members(&self, step: Step, term: Term) -> Result<(), String> {
         let region = self.region().ok_or("there is no group yet")?;
         if self.known_leader().term != term {
@@ -159,16 +161,16 @@ impl Group {
         }
     }
 
-    /// Whether this member surely leads in this term at this moment: its lease holds, and the
-    /// entry that began the term is applied.
+    /// Returns whether this member is certain to be the leader in `term` at this moment: its lease
+    /// is valid, and the first entry of the term is applied.
     pub(crate) fn holds_lease(&self, term: Term) -> bool {
         let lease = self.platform.lease();
         // The clock is read after the lease.
         lease.is_some_and(|(of, until)| of == term && self.now() < until)
     }
 
-    /// Proposes a command and waits until it is applied here. With a term given it is proposed in
-    /// that term or not at all.
+    /// Proposes a command and waits until it is applied locally. If `term` is given, the command is
+    /// proposed only in that term.
     pub(crate) async fn propose(
         &self,
         command: &Command,
@@ -188,7 +190,7 @@ impl Group {
     }
 }
 
-/// Whole milliseconds.
+/// Converts a duration to whole milliseconds.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,5 +1,6 @@
-//! How a process that was added to a group finds it: it asks the members it was told of, until one
-//! says whom it joins. That is kept in its data directory, so it asks once in its life.
+//! Group discovery for a newly added member. The process queries its `--join` contacts until one
+//! returns the group's members. The result is persisted in the data directory, so this happens only
+//! once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,18 +17,18 @@ use tonic::{Code, Status};
 use crate::config::{FirstMember, InitialCluster};
 use crate::known_members::{Joined, KnownMembers};
 
-/// Between two rounds of questions.
+/// Delay between two rounds of join requests.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Rounds after which the log says what it waits for.
+/// Number of rounds between two log messages about the wait.
 const ROUNDS_UNTIL_TOLD: u32 = 10;
-/// A member that is there answers by then; it may have to wait for a leader.
+/// Timeout for a join request. The contacted member may have to wait for a leader.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The group that the member in this directory belongs to, or now joins: told by one of `contacts`.
+/// Returns the group of the member in this directory. A new member requests it from `contacts`.
 ///
 /// # Errors
-/// [`Failure::Configuration`] when the group does not know of this member, [`Failure::Storage`] when
-/// the directory is that of a member that did not join.
+/// [`Failure::Configuration`] if the group does not know this member, [`Failure::Storage`] if the
+/// directory belongs to a founding member.
 pub(crate) async fn find_group(
     dir: &DataDir,
     known_members: &KnownMembers,
@@ -37,7 +38,7 @@ pub(crate) async fn find_group(
 ) -> Result<InitialCluster, Failure> {
     match (dir.identity(), known_members.joined()) {
         (Some(_), Some(mut joined)) => {
-            // It may have moved since.
+            // The address may have changed since the member joined.
             joined.own.address = own.1.to_owned();
             Ok(cluster_of(joined))
         }
@@ -53,10 +54,11 @@ pub(crate) async fn find_group(
     }
 }
 
-/// Remembers the group that a member named to this one, whose name and address are `own`.
+/// Persists the group described in a join response. `own` is this member's name and address.
 ///
 /// # Errors
-/// [`Failure::Configuration`] when the answer names none, [`Failure::Storage`] when it cannot be written.
+/// [`Failure::Configuration`] if the response names no group, [`Failure::Storage`] if the write
+/// fails.
 pub fn accept(
     answer: JoinResponse,
     own: (&str, &str),
@@ -65,12 +67,14 @@ pub fn accept(
     let (joined, incarnations) = read(answer, own)?;
     let remembered = known_members.remember_joining(&joined, incarnations);
     remembered.map_err(|error| {
-        Failure::storage(format!("cannot write whom this member joins: {error}"))
+        Failure::storage(format!(
+            "cannot persist the group that this member joins: {error}"
+        ))
     })?;
     Ok(joined)
 }
 
-/// The group that this member joined, if it did not found it.
+/// Returns the group that this member joined, or `None` for a founding member.
 pub fn joined_cluster(known_members: &KnownMembers) -> Option<InitialCluster> {
     known_members.joined().map(cluster_of)
 }
@@ -100,14 +104,14 @@ async fn ask_until_told(
                 Ok(answer) => return Err(Failure::configuration(answer.refusal)),
                 Err(status) if status.code() == Code::Unimplemented => {
                     return Err(Failure::configuration(format!(
-                        "{contact} of --join is no member of a placement driver, or of an older release"
+                        "{contact} of --join is not a placement member, or runs an older release"
                     )));
                 }
                 Err(status) => happened = format!("{contact}: {}", status.message()),
             }
         }
         if round % ROUNDS_UNTIL_TOLD == 1 {
-            tracing::warn!("no member named by --join says whom this one joins yet ({happened})");
+            tracing::warn!("waiting for a member named by --join to respond ({happened})");
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -166,7 +170,7 @@ fn read(answer: JoinResponse, own: (&str, &str)) -> Result<Answer, Failure> {
             Ok((joined, incarnations))
         }
         false => Err(Failure::configuration(
-            "the member asked by --join does not say whom this one joins",
+            "the member named by --join returned an incomplete group",
         )),
     }
 }

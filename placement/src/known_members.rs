@@ -1,22 +1,23 @@
-//! Whom a member knows: the data directories of the others, for good (D9).
+//! A member's permanent record of the other members' data directories (D9).
 //!
-//! A member whose directory was wiped has forgotten its votes and its log. If it took part again,
-//! it and a member that lags behind could elect a leader that lacks what was acknowledged. So
-//! nobody takes part in the group before it has met all the others and knows the incarnation of
-//! each, durably; and whoever comes later under a name that is known with another incarnation is
-//! refused, on every connection and in both directions. The founding members therefore have to be
-//! up together once.
+//! A member whose directory was wiped has lost its votes and its log. If it participated again, it
+//! and a lagging member could elect a leader that lacks acknowledged entries. A member therefore
+//! participates only after it has contacted all the others and persisted the incarnation of each. A
+//! process that later presents a known name with a different incarnation is rejected, on every
+//! connection and in both directions. As a result, the founding members must all be up at the same
+//! time once.
 //!
-//! A member that joined later (`crate::membership`) was told of all the others, and they know it by the
-//! replicated state.
+//! A member that joins later (`crate::membership`) learns all the others from the join response.
+//! They learn about it from the replicated state.
 //!
-//! In between others may have come whom it was not told of, and one of them may lead: it could never
-//! answer. So whoever registers it names all members each time. That is not kept, for it registers at
-//! each start, and again when it cannot find its leader. And should all it knows be gone, those who
-//! speak to it say where they are (`crate::resolver`).
+//! More members may be added after that response. If one of them became leader, the joining member
+//! could not reply to it. Every registration response therefore lists all members. That list is not
+//! persisted, because a member registers at each start and whenever it cannot find its leader. If
+//! all the members it knows are gone, it uses the addresses that incoming connections announce
+//! (`crate::resolver`).
 //!
-//! The file `MEMBERS` in the data directory holds what is known, and whether the member has taken
-//! part in the group: if it has and its log is gone, it does not start.
+//! The file `MEMBERS` in the data directory stores the known members and whether this member has
+//! participated in the group. A member that has participated and lost its log refuses to start.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,13 +36,15 @@ use crate::config::FirstMember;
 
 const FILE: &str = "MEMBERS";
 
-/// The layout of the file; a higher number is refused.
+/// The version of the file format. Files with a higher version are rejected.
 const FORMAT: u32 = 2;
 
-/// Many more than a group has members: who introduces itself after so many is not remembered.
+/// Limit on the member list, far above any group's size. At the limit, members that introduce
+/// themselves are not recorded.
 const NAMED_MAX: usize = 64;
 
-/// Whom this member knows. One writer at a time; what is returned as known is durable.
+/// The other members known to this one. Writes are serialized, and become visible only once they
+/// are durable.
 pub struct KnownMembers {
     env: Arc<dyn Env>,
     dir: PathBuf,
@@ -49,30 +52,30 @@ pub struct KnownMembers {
     told: Mutex<BTreeMap<PeerId, Named>>,
 }
 
-/// A member as the leader names it.
+/// A member as listed by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Named {
-    /// Where it is reached.
+    /// The member's advertised URL.
     pub(crate) url: String,
-    /// The number of its data directory.
+    /// The number that identifies the member's data directory.
     pub(crate) incarnation: u64,
 }
 
-/// What stands in the file.
+/// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Known {
     format: u32,
-    /// Whether an entry of the group was applied here.
+    /// Whether this member has applied an entry of the group.
     took_part: bool,
-    /// The incarnations of the other members, by id; empty until all of them were met.
+    /// The incarnations of the other members, by id. Empty until all of them have been contacted.
     incarnations: BTreeMap<u64, u64>,
-    /// What a member that joined was told; absent in a founding member's.
+    /// The group from the join response. Absent for a founding member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<Told>,
 }
 
-/// The group as it was told to a member that joined it.
+/// The stored form of the group that a member joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Told {
@@ -84,11 +87,11 @@ struct Told {
 /// The group that a member joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// What its members share.
+    /// The group's fingerprint.
     pub(crate) group: u64,
     /// The member that joined.
     pub(crate) own: FirstMember,
-    /// Those that were there.
+    /// The members present at the time of the join.
     pub(crate) members: Vec<FirstMember>,
 }
 
@@ -143,10 +146,10 @@ impl KnownMembers {
         })
     }
 
-    /// Refuses a data directory without a log, if the member took part with it before.
+    /// Rejects a data directory without a log if the member has participated in the group with it.
     ///
     /// # Errors
-    /// [`Failure::Storage`]: the directory may not take part again.
+    /// [`Failure::Storage`] if the directory may not participate again.
     pub fn check_log(&self, is_empty: bool, dir: &Path) -> Result<(), Failure> {
         match is_empty && self.took_part() {
             false => Ok(()),
@@ -158,12 +161,12 @@ impl KnownMembers {
         }
     }
 
-    /// The incarnation of another member; `None` before all were met.
+    /// Returns the incarnation of another member, or `None` until all members have been contacted.
     pub(crate) fn incarnation(&self, member: PeerId) -> Option<u64> {
         self.known.lock().incarnations.get(&member.0).copied()
     }
 
-    /// Whoever registered this member named the others.
+    /// Records the members listed in a registration response.
     pub(crate) fn hear(&self, members: Vec<placement::KnownMember>) {
         let named = members.into_iter().map(|it| {
             let (url, incarnation) = (it.url, it.incarnation);
@@ -172,7 +175,7 @@ impl KnownMembers {
         self.told.lock().extend(named);
     }
 
-    /// A member that nobody has named introduces itself.
+    /// Records a member that introduced itself, unless it is already listed.
     pub(crate) fn hear_of(&self, member: PeerId, named: Named) {
         let mut told = self.told.lock();
         if told.len() < NAMED_MAX {
@@ -180,27 +183,27 @@ impl KnownMembers {
         }
     }
 
-    /// A member as it was named since this process began.
+    /// Returns a member that was listed or introduced itself since this process started.
     pub(crate) fn told(&self, member: PeerId) -> Option<Named> {
         self.told.lock().get(&member).cloned()
     }
 
-    /// All that were named.
+    /// Returns the ids of all members recorded since this process started.
     pub(crate) fn named(&self) -> Vec<PeerId> {
         self.told.lock().keys().copied().collect()
     }
 
-    /// Whether an entry of the group was applied here, now or before a restart.
+    /// Returns whether this member has ever applied an entry of the group, even before a restart.
     pub(crate) fn took_part(&self) -> bool {
         self.known.lock().took_part
     }
 
-    /// The group this member joined; `None` for a founding one.
+    /// Returns the group that this member joined, or `None` for a founding member.
     pub(crate) fn joined(&self) -> Option<Joined> {
         self.known.lock().joined.as_ref().map(Told::read)
     }
 
-    /// This member was told whom it joins, and the incarnations of those.
+    /// Persists the group that this member joins and the incarnations of its members.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -215,7 +218,7 @@ impl KnownMembers {
         })
     }
 
-    /// All the others were met.
+    /// Persists the incarnations of all other members.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -223,7 +226,7 @@ impl KnownMembers {
         self.change(|known| known.meet(incarnations))
     }
 
-    /// An entry of the group was applied here.
+    /// Persists that this member has applied an entry of the group.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -231,7 +234,8 @@ impl KnownMembers {
         self.change(|known| known.took_part = true)
     }
 
-    /// Written under another name, synced, renamed, directory synced (D2).
+    /// Applies `edit` durably: writes a temporary file, syncs it, renames it and syncs the
+    /// directory (D2).
     fn change(&self, edit: impl FnOnce(&mut Known)) -> io::Result<()> {
         let mut known = self.known.lock();
         let mut changed = known.clone();

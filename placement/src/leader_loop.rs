@@ -1,9 +1,10 @@
-//! What the leader does of its own accord, and what it hands out.
+//! The leader's background work, and its allocation of ids and timestamps.
 //!
-//! A leadership begins in this order: the cluster has an id; the timestamp bound is raised and
-//! applied, so that nothing served before lies above it; the view is made from the routes. Only
-//! then is it published. It ends when this member no longer leads in its term. Between, the loop
-//! keeps the bound ahead, plans, and repeats orders.
+//! A leadership starts in three steps. First, the cluster gets an id. Second, the timestamp bound
+//! is raised and applied, so that it exceeds every timestamp served before. Third, the view is
+//! built from the routes. Only then is the leadership published. It ends when this member stops
+//! leading in that term. In between, the loop keeps the bound ahead of the clock, plans operators
+//! and resends orders.
 
 mod history;
 
@@ -27,53 +28,53 @@ use crate::schedule::OperatorIds;
 use crate::state::{Command, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};
 use crate::timestamps::{Draw, Oracle, Timestamp};
 
-/// The first cluster version that knows [`Command::RecordClockLag`].
+/// The first cluster version that supports [`Command::RecordClockLag`].
 const CLOCK_LAG_FROM: u32 = 6;
 
-/// How often the loop runs while something is under way.
+/// The loop's interval while work is in progress.
 const TICK: Duration = Duration::from_millis(50);
-/// The same when nothing is: whatever begins wakes it, so this is for what time alone brings. Well
-/// below the time in which the bound of the timestamps has to be raised.
+/// The loop's interval while idle. New work wakes the loop, so this only serves time-driven work.
+/// It is well below the time within which the timestamp bound must be raised.
 const TICK_AT_REST: Duration = Duration::from_millis(250);
 
-/// Founding members answer by then, or the cluster begins at the first version.
+/// Timeout for the founding members' responses. After it, the cluster starts at the first version.
 const FOUNDERS_ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// How soon the loop runs again.
+/// The delay before the loop's next iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Pace {
-    /// When it is woken, or some time later.
+    /// The loop runs when it is woken, or after the idle interval.
     AtRest,
-    /// Soon: something is to be repeated, or to be seen through.
+    /// The loop runs soon, to retry or complete work in progress.
     UnderWay,
 }
 
-/// What the membership of the group needs.
+/// The next action for the group's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextStep {
-    /// It is what is wanted.
+    /// The membership is already as desired.
     None,
-    /// A member has to catch up first, or a change to end.
+    /// A member must catch up first, or a change must complete.
     Awaited,
-    /// This.
+    /// This step can be executed immediately.
     Now(Step),
 }
 
-/// See the module. One per member, leader or not.
+/// The leader loop. Every member has one, even as a follower. See the module documentation.
 pub(crate) struct LeaderLoop {
     group: Group,
-    /// The others, asked which cluster version the group may begin with.
+    /// Clients of the other members, used to agree on the initial cluster version.
     member_clients: Arc<MemberClients>,
-    /// This member, registered at the beginning of each leadership.
+    /// This member's record, registered at the start of each leadership.
     member: MemberRecord,
     current: ArcSwapOption<Leadership>,
-    /// One proposal for ids at a time.
+    /// Serializes the proposals that reserve ids.
     reserving: tokio::sync::Mutex<()>,
-    /// One proposal for a bound at a time.
+    /// Serializes the proposals that raise the timestamp bound.
     raising: tokio::sync::Mutex<()>,
-    /// Whether the wall clock was far from placement's time when last looked.
+    /// Whether the wall clock was far from placement's time at the last check.
     clock_differs: AtomicBool,
-    /// Rises when a leadership begins or ends here, or another member is known to lead.
+    /// Incremented when this member's leadership starts or ends, or the known leader changes.
     turns: watch::Sender<u64>,
 }
 
@@ -99,19 +100,19 @@ impl LeaderLoop {
         &self.group
     }
 
-    /// This member.
+    /// Returns this member's record.
     pub(crate) fn member(&self) -> &MemberRecord {
         &self.member
     }
 
-    /// The leadership of this member, if it surely leads at this moment.
+    /// Returns this member's leadership if its lease is currently valid.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
         let current = self.current.load_full()?;
         self.group.holds_lease(current.term).then_some(current)
     }
 
-    /// The leadership of this member, waiting out an election for `patience` at most. Ends at once
-    /// when another member is known to lead.
+    /// Returns this member's leadership, waiting up to `patience` for an election to finish.
+    /// Returns `None` immediately if another member is known to be the leader.
     pub(crate) async fn await_leadership(&self, patience: Duration) -> Option<Arc<Leadership>> {
         let mut turns = self.turns.subscribe();
         let waited = self.group.within(patience, async {
@@ -124,14 +125,14 @@ impl LeaderLoop {
                 if known_leader.leader.is_some() && !known_leader.leads {
                     return None;
                 }
-                // The lease may come back without a turn; look again soon.
+                // The lease can become valid again without a notification, so poll as well.
                 let _elapsed_or_turned = self.group.within(TICK, turns.changed()).await;
             }
         });
         waited.await.flatten()
     }
 
-    /// A run of ids that nobody has, above all that were handed out before.
+    /// Allocates `count` consecutive ids, higher than all ids allocated before.
     pub(crate) async fn take_ids(
         &self,
         leadership: &Leadership,
@@ -142,7 +143,7 @@ impl LeaderLoop {
                 return taken;
             }
             let _one_at_a_time = self.reserving.lock().await;
-            // Somebody may have refilled the run while this one waited.
+            // Another task may have refilled the range while this one waited for the lock.
             if let Some(taken) = self.take_reserved(leadership, count) {
                 return taken;
             }
@@ -158,8 +159,9 @@ impl LeaderLoop {
         }
     }
 
-    /// Ids of the run at hand, if it is long enough. As with timestamps the lease is checked after
-    /// they were taken: a later leader can only have handed out its own after this lease had ended.
+    /// Allocates ids from the reserved range, if it is long enough. As with timestamps, the lease
+    /// is checked after the allocation, because a later leader can allocate only after this lease
+    /// has expired.
     fn take_reserved(
         &self,
         leadership: &Leadership,
@@ -172,8 +174,8 @@ impl LeaderLoop {
         })
     }
 
-    /// Draws timestamps that are certain to lie above all served before, by anybody; returns the
-    /// largest of the run.
+    /// Allocates `count` timestamps, higher than all that any leader has served before. Returns the
+    /// largest.
     pub(crate) async fn draw_timestamps(
         &self,
         leadership: &Leadership,
@@ -182,8 +184,8 @@ impl LeaderLoop {
         loop {
             let drawn = leadership.oracle.lock().draw(count, self.group.time_ms());
             match drawn {
-                // The lease is checked after the draw: a new leader can only have begun to serve
-                // after this one's lease had run out.
+                // The lease is checked after the allocation, because a new leader can start serving
+                // only after this lease has expired.
                 Draw::Drawn { last, .. } if self.group.holds_lease(leadership.term) => {
                     return Ok(last);
                 }
@@ -193,7 +195,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Persists a higher bound if one is wanted.
+    /// Persists a higher timestamp bound if the oracle needs one.
     async fn raise_bound(&self, leadership: &Leadership) -> Result<(), ProposeError> {
         let _one_at_a_time = self.raising.lock().await;
         let wanted = leadership.oracle.lock().wanted_bound(self.group.time_ms());
@@ -210,9 +212,9 @@ impl LeaderLoop {
         }
     }
 
-    /// Works until asked to stop.
+    /// Runs the loop until `stop` is requested.
     pub(crate) async fn run(&self, stop: Stop) {
-        // Subscribed to before the first look, so that no change is missed.
+        // Subscribe before the first read, so that no change is missed.
         let mut changes = self.group.platform().changes();
         let mut known_leader = self.group.known_leader();
         let mut pace = Pace::UnderWay;
@@ -249,8 +251,8 @@ impl LeaderLoop {
         }
     }
 
-    /// Until there may be something to do; a tick at least, so that what happens within one is looked
-    /// at together.
+    /// Waits until there may be work to do. Waits at least one tick, so that the events within a
+    /// tick are handled together.
     async fn pause(&self, pace: Pace, changes: &mut watch::Receiver<()>) {
         let earliest = self.group.now() + TICK;
         if pace == Pace::AtRest {
@@ -305,14 +307,14 @@ impl LeaderLoop {
         Ok(())
     }
 
-    /// The cluster version that the group is founded with: the newest, if all founders know it. They
-    /// were up together a moment ago.
+    /// Returns the cluster's initial version: the newest one, if all founding members support it.
+    /// They were all up a moment ago.
     async fn founding_version(&self, term: tinykv_raft::Term) -> Result<u32, ProposeError> {
         let is_founded = || self.group.state().read().cluster_id().is_some();
         if is_founded() {
             return Ok(CLUSTER_VERSION_MIN);
         }
-        // Only with the lease it is certain that all earlier entries are applied here.
+        // Only a valid lease guarantees that all earlier entries are applied locally.
         if !self.group.holds_lease(term) || is_founded() {
             return Err(ProposeError::Refused("the term has just begun".into()));
         }
@@ -332,7 +334,8 @@ impl LeaderLoop {
         }
     }
 
-    /// The version for which all founders have prepared; `None` if one does not answer.
+    /// Returns the version that all founding members have prepared for, or `None` if one does not
+    /// respond.
     async fn founders_prepare(&self) -> Option<u32> {
         for wanted in [0, CLUSTER_VERSION_MAX] {
             for member in self.member_clients.ids() {
@@ -347,8 +350,8 @@ impl LeaderLoop {
         Some(own.required)
     }
 
-    /// Goes on with the time that other processes have carried on, if this one has just started and its
-    /// wall clock may be wrong.
+    /// Starts placement's clock for this leadership. If this process has just started and its wall
+    /// clock may be wrong, adopts the time that the other members have kept.
     async fn begin_time(&self, bound_ms: u64) {
         let (bound, wall) = (Duration::from_millis(bound_ms), self.group.wall_clock());
         let is_doubtful = self.group.clock().is_doubtful(bound, wall);
@@ -370,7 +373,7 @@ impl LeaderLoop {
         self.group.clock().begin(bound, wall, self.group.now());
     }
 
-    /// Persists how far placement's time is behind the wall clock, if that has changed.
+    /// Persists the lag of placement's time behind the wall clock, if it has changed.
     async fn record_clock_lag(&self, leadership: &Leadership) {
         let (version, persisted) = {
             let state = self.group.state().read();
@@ -392,7 +395,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Tells the log when the wall clock is no longer what placement's time is, or is again.
+    /// Logs when the wall clock diverges from placement's time, and when they agree again.
     fn watch_clock(&self) {
         let (wall, now) = (self.group.wall_clock(), self.group.now());
         let ahead_ms = self.group.clock().ahead_ms(wall, now);
@@ -409,8 +412,9 @@ impl LeaderLoop {
         }
     }
 
-    /// Says who leads, for this start of it. A member that was removed leads once more if it is elected
-    /// before its peer is gone, for nobody else can see to that.
+    /// Registers the current start of this member as it becomes leader. A removed member skips this
+    /// and still leads if it is elected before its peer is removed, because only the leader can
+    /// complete the removal.
     async fn register(&self, term: tinykv_raft::Term) -> Result<(), ProposeError> {
         if self.is_leaving() {
             return Ok(());
@@ -476,7 +480,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Brings the membership of the group nearer to what is wanted.
+    /// Moves the group's membership one step toward the desired one.
     async fn settle_members(&self, leadership: &Leadership) -> Pace {
         let step = match self.next_member_step().await {
             NextStep::None => return Pace::AtRest,
@@ -498,7 +502,8 @@ impl LeaderLoop {
         let step = |is_caught_up: &dyn Fn(PeerId) -> bool| {
             next_step(&self.group.state().read(), &region, own, is_caught_up)
         };
-        // Mostly there is none, whoever is caught up; only otherwise the shard is asked.
+        // Usually no step is needed regardless of the peers' progress. Query the shard only
+        // otherwise.
         if region.is_joint() {
             return NextStep::Awaited;
         }
@@ -510,9 +515,9 @@ impl LeaderLoop {
         step.map_or(NextStep::Awaited, NextStep::Now)
     }
 
-    /// Stores that were drained become tombstones.
+    /// Marks fully drained stores as tombstones.
     async fn retire_drained(&self, leadership: &Leadership, now: Duration) {
-        // Always in this order: state, then coordinator.
+        // Lock order: the state, then the coordinator.
         let drained = leadership.look_at_drains(&self.group.state().read(), now);
         for store in drained {
             let life = StoreLife::Tombstone;
@@ -526,7 +531,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Ids for one operator.
+    /// Allocates the ids for one operator.
     pub(crate) async fn operator_ids(
         &self,
         leadership: &Leadership,

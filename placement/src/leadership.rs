@@ -1,8 +1,9 @@
-//! One term at the head of the placement group, and all that lasts only as long.
+//! The state that exists only during one term as the placement leader.
 //!
-//! Each part is a small pure core behind a lock of its own, held for work in memory only, never
-//! across an await, and never two at once unless said so: the coordinator, the timestamps, the ids,
-//! the streams of the stores. The replicated state is locked before the coordinator, never after.
+//! The coordinator, the timestamps, the ids and the stores' streams are each a small pure core
+//! behind its own lock. A lock is held only for in-memory work and never across an await. Two are
+//! never held at once, except where documented. The replicated state is always locked before the
+//! coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,37 +24,39 @@ use crate::state::{Settings, State, StoreLife, StoreRecord};
 use crate::timestamps::Oracle;
 use crate::view::{RegionReport, StaleTerm, StoreState, StoreStats};
 
-/// Orders that wait for one store to take them; further ones are dropped and sent again later.
+/// Maximum number of orders queued for one store. Further orders are dropped and resent later.
 pub(crate) const ORDERS_PER_STREAM_MAX: usize = 256;
 
-/// What this member knows and does while it leads.
+/// This member's state for one term as leader.
 #[derive(Debug)]
 pub struct Leadership {
-    /// The Raft term of it.
+    /// The Raft term of this leadership.
     pub term: Term,
     /// The source of timestamps.
     pub(crate) oracle: Mutex<Oracle>,
-    /// Ids at hand. They end with the leadership: a later one begins above all handed out before.
+    /// The reserved ids. They are discarded with the leadership, so a later one starts above all
+    /// allocated ids.
     pub(crate) ids: Mutex<IdRun>,
-    /// Ends with the leadership: streams end, waits end.
+    /// Cancelled when the leadership ends, which ends all streams and waits.
     pub(crate) ended: CancellationToken,
-    /// Who knows a newer cluster version.
+    /// The processes' support for newer cluster versions.
     readiness: Mutex<Readiness>,
-    /// Stores, regions, operators.
+    /// The state of stores, regions and operators.
     coordinator: RwLock<Coordinator>,
-    /// Where orders for a store go.
+    /// The order stream of each store.
     streams: Mutex<BTreeMap<StoreId, OrderStream>>,
-    /// Rises whenever a route or a leader becomes known: look-ups wait for it.
+    /// Incremented whenever a route or a leader becomes known. Region lookups wait on it.
     changes: watch::Sender<u64>,
     /// Wakes the leader loop.
     loop_wanted: Notify,
-    /// Numbers the streams.
+    /// The number of the next stream.
     next_stream: AtomicU64,
-    /// Which transactions wait for others.
+    /// The lock waits between transactions, for deadlock detection.
     pub(crate) lock_waits: Mutex<LockWaits>,
-    /// Whether anybody has drawn a timestamp since the safe point was looked at: there are transactions.
+    /// Whether a timestamp was allocated since the last safe point check, which indicates
+    /// transactions.
     is_drawn: AtomicBool,
-    /// When the safe point was last looked at.
+    /// The time of the last safe point check.
     last_collection: Mutex<Option<Duration>>,
 }
 
@@ -64,7 +67,7 @@ struct OrderStream {
 }
 
 impl Leadership {
-    /// A leadership that has heard nobody yet.
+    /// Creates a leadership that has received no heartbeats yet.
     pub(crate) fn new(term: Term, state: &State, oracle: Oracle, now: Duration) -> Leadership {
         Leadership {
             term,
@@ -83,12 +86,13 @@ impl Leadership {
         }
     }
 
-    /// Somebody has drawn timestamps.
+    /// Records that timestamps were allocated.
     pub(crate) fn note_drawn(&self) {
         self.is_drawn.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the safe point is to be raised now: once in each `interval`, if there are transactions.
+    /// Returns whether the safe point should be raised: once per `interval`, if there were
+    /// transactions.
     pub(crate) fn collects(&self, interval: Duration, now: Duration) -> bool {
         let mut last = self.last_collection.lock();
         if last.is_some_and(|last| now < last + interval) {
@@ -98,37 +102,38 @@ impl Leadership {
         self.is_drawn.swap(false, Ordering::Relaxed)
     }
 
-    /// What processes said of cluster versions. Locked after the replicated state, never before.
+    /// Locks the processes' reports on cluster versions. Always lock the replicated state first.
     pub(crate) fn readiness(&self) -> MutexGuard<'_, Readiness> {
         self.readiness.lock()
     }
 
-    /// Looks at stores, regions and operators. Hold it briefly, and never across an await.
+    /// Locks the coordinator for reading. Hold the guard briefly, and never across an await.
     pub fn coordinator(&self) -> RwLockReadGuard<'_, Coordinator> {
         self.coordinator.read()
     }
 
-    /// Changes of routes and leaders from now on.
+    /// Subscribes to future changes of routes and leaders.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// A route or a leader became known.
+    /// Notifies subscribers that a route or a leader became known.
     fn note_change(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Resolves once something happened that the leader loop should look at. For that loop alone.
+    /// Resolves when the leader loop has work to do. Only that loop may call this.
     pub(crate) async fn loop_wanted(&self) {
         self.loop_wanted.notified().await;
     }
 
-    /// Something happened that the leader loop should look at.
+    /// Notifies the leader loop that it has work to do.
     pub(crate) fn wake_loop(&self) {
         self.loop_wanted.notify_one();
     }
 
-    /// Makes a change on behalf of others than the leader loop, which may have to look at it.
+    /// Modifies the coordinator from outside the leader loop, and wakes the loop if a new plan is
+    /// needed.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
         let mut coordinator = self.coordinator.write();
         let changed = change(&mut coordinator);
@@ -140,7 +145,7 @@ impl Leadership {
         changed
     }
 
-    /// Whether operators or drains are under way, which are looked after as time passes.
+    /// Returns whether operators or drains are in progress. Both need periodic checks.
     pub(crate) fn is_at_work(&self, state: &State) -> bool {
         let leaves = |store: &StoreRecord| store.life == StoreLife::Leaving;
         let operates = self
@@ -160,7 +165,7 @@ impl Leadership {
         self.note_change();
     }
 
-    /// A store's heartbeat. Returns the store's state afterwards.
+    /// Handles a store heartbeat and returns the store's new state.
     pub(crate) fn on_store_heartbeat(
         &self,
         store: StoreId,
@@ -269,19 +274,20 @@ impl Leadership {
         self.send(orders);
     }
 
-    /// Puts orders on the streams of their leaders' stores. One that has no room or no stream is
-    /// dropped: it is repeated as long as it is wanted.
+    /// Queues each order on the stream of its leader's store. An order is dropped if the stream is
+    /// full or missing; it is resent for as long as it is needed.
     fn send(&self, orders: impl IntoIterator<Item = Order>) {
         let streams = self.streams.lock();
         for order in orders {
             if let Some(stream) = streams.get(&order.leader.store) {
-                // Full or closed: repeated later.
+                // If the stream is full or closed, the order is resent later.
                 let _dropped = stream.orders.try_send(order);
             }
         }
     }
 
-    /// A store opened a stream; an older one of it gets no more orders. Returns its number.
+    /// Registers a store's new stream, which replaces any older one. Returns the stream's number
+    /// and its receiver.
     pub(crate) fn open_stream(&self, store: StoreId) -> (u64, mpsc::Receiver<Order>) {
         let (orders, receiver) = mpsc::channel(ORDERS_PER_STREAM_MAX);
         let number = self.next_stream.fetch_add(1, Ordering::Relaxed);
@@ -291,7 +297,8 @@ impl Leadership {
         (number, receiver)
     }
 
-    /// The stream ended. Unless the store has opened a newer one, its leaders are uncertain.
+    /// Unregisters a stream that has ended. Unless the store has opened a newer one, its leaders
+    /// are marked as uncertain.
     pub(crate) fn close_stream(&self, store: StoreId, number: u64) {
         let mut streams = self.streams.lock();
         if streams

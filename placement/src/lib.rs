@@ -1,31 +1,39 @@
-//! The placement driver: it knows every store and region, hands out ids and timestamps, and has
-//! every region brought to its replica count.
+//! The placement driver. It tracks all stores and regions, allocates ids and timestamps, and keeps
+//! every region at its replica count.
 //!
 //! # Map
 //!
-//! Pure, without clock or I/O: [`state`] (what the group replicates), [`view`] (what its leader
-//! hears), [`schedule`] (what it decides), [`coordinator`] (what it makes of heartbeats, operators by hand and
-//! time), [`timestamps`] and [`ids`] (what it hands out), [`deadlocks`] (which transactions wait for each other), [`readiness`] (who knows a newer cluster
-//! version), [`convert`] (all that as messages), [`problems`] (what is wrong), `monitor` (the last hour).
+//! These modules are pure, without clock or I/O:
 //!
-//! A member is the [`core`]: `leader_loop` begins and ends leaderships, plans, and hands things out;
-//! `registration`, `known_members` and `member_clients` are how members know each other, `membership` and
-//! `joining` how they come and go; `service` answers calls. All of it runs on a `platform`.
+//! * [`state`]: the replicated state.
+//! * [`view`]: the leader's view of the cluster, built from heartbeats.
+//! * [`schedule`]: scheduling decisions.
+//! * [`coordinator`]: the handling of heartbeats, manual operators and timeouts.
+//! * [`timestamps`] and [`ids`]: allocation.
+//! * [`deadlocks`]: deadlock detection for transactions.
+//! * [`readiness`]: the processes' support for newer cluster versions.
+//! * [`convert`]: conversions to and from wire messages.
+//! * [`problems`]: detection of cluster problems.
+//! * `monitor`: samples of the last hour.
 //!
-//! Around it: [`machine`] puts the state under the replication driver; `pages` is HTTP with the dashboard; [`config`] and
-//! [`process`] make a process of it.
+//! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
+//! and timestamps. `registration`, `known_members` and `member_clients` identify members to each
+//! other. `membership` and `joining` add and remove members. `service` handles RPCs. All of these
+//! run on a `platform`.
+//!
+//! [`machine`] connects the state to the replication driver. `pages` serves HTTP, including the
+//! dashboard. [`config`] and [`process`] run a member as a process.
 //!
 //! # Invariants
 //!
-//! * Nothing is answered from the view, and no timestamp is served, unless the lease of the same
-//!   term holds at that moment (M9).
-//! * Ids are never reused and rise in the order in which they are handed out, from leader to leader
-//!   (M7, M9).
-//! * A route is shown only once the entry that brought it is applied; an older epoch or a deposed
-//!   leader never takes the place of a newer one (M1, M8).
-//! * No order takes away a voter that is needed (M10).
-//! * A store is who it registered as, or refused; a member of the group itself likewise, and it
-//!   takes part only once it knows all the others (D9).
+//! * No request is answered from the view, and no timestamp is served, unless the lease of the same
+//!   term is valid at that moment (M9).
+//! * Ids are never reused and increase in allocation order, even across leader changes (M7, M9).
+//! * A route is visible only after its entry is applied. An older epoch or a deposed leader never
+//!   replaces a newer one (M1, M8).
+//! * No order removes a voter that is needed (M10).
+//! * A store or member is rejected unless its identity matches its registration. A member
+//!   participates only once it knows all the others (D9).
 
 pub mod config;
 pub mod convert;
@@ -60,8 +68,8 @@ mod service;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs the process: settings from `arguments` (program name first), environment and file; serves
-/// until SIGTERM or SIGINT.
+/// Runs the process until SIGTERM or SIGINT. Settings come from `arguments` (program name first),
+/// the environment and the configuration file.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     tinykv_node::process::run::<config::Args, _>(arguments, |args| &args.common, process::run)
 }

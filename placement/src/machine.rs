@@ -1,8 +1,8 @@
 //! The state machine of the placement group: [`State`] over the group's rows.
 //!
-//! The state is small and lives in memory as a whole; its rows stand in the engine so that a
-//! restart or a snapshot finds it again. The shard thread is the only writer. Everybody else
-//! reads through [`SharedState`], whose lock is held for look-ups in memory and nothing else.
+//! The state is small and is held entirely in memory. Its rows are also stored in the engine, so
+//! that it can be restored after a restart or from a snapshot. The shard thread is the only writer.
+//! All other threads read through [`SharedState`], whose lock is held only for in-memory lookups.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -30,11 +30,11 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    /// Looks at the state. Hold it briefly, never across an await, and never look again meanwhile:
-    /// with the writer waiting in between, the second look would wait for it and it for the first.
+    /// Locks the state for reading. Hold the guard briefly and never across an await. Never lock
+    /// again while holding it: that deadlocks if the writer starts waiting in between.
     ///
     /// # Panics
-    /// In debug builds, if this thread looks already.
+    /// In debug builds, if this thread already holds a guard.
     pub fn read(&self) -> StateGuard<'_> {
         debug_assert!(
             !LOOKS.replace(true),
@@ -51,7 +51,7 @@ thread_local! {
     static LOOKS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The state, which stays as it is while this is held.
+/// A read guard. The state does not change while it is held.
 #[derive(Debug)]
 pub struct StateGuard<'a> {
     state: RwLockReadGuard<'a, State>,
@@ -71,14 +71,14 @@ impl Drop for StateGuard<'_> {
     }
 }
 
-/// What the driver replicates.
+/// The state machine that the driver replicates.
 #[derive(Debug)]
 pub struct Machine {
     shared: SharedState,
 }
 
 impl Machine {
-    /// A machine whose state is seen through `shared`.
+    /// Creates a state machine whose state is readable through `shared`.
     pub fn new(shared: SharedState) -> Machine {
         Machine { shared }
     }

@@ -1,4 +1,4 @@
-//! The other members of the group, as this one reaches them for questions outside Raft.
+//! RPC clients for calls to the other members outside of Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,30 +17,29 @@ use crate::known_members::KnownMembers;
 use crate::readiness::Knowledge;
 use crate::state::MemberRecord;
 
-/// A member that is alive answers within this: it is asked about nothing but what it has in
-/// memory.
+/// Timeout for a greeting, which a live member answers from memory.
 const GREETING_TIME_MAX: Duration = Duration::from_millis(300);
-/// The same for one that writes to its disk before it answers.
+/// Timeout for a greeting that makes the member write to its disk before it responds.
 const PREPARATION_TIME_MAX: Duration = Duration::from_secs(1);
-/// A registration is an entry of the group.
+/// Timeout for a registration, which must commit a Raft entry.
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// Asks the other members.
+/// Clients of the other members.
 pub(crate) struct MemberClients {
-    /// The number that the members share.
+    /// The group's fingerprint.
     fingerprint: u64,
     own: PeerId,
-    /// Those known from the start, by URL.
+    /// The URLs of the members known at startup.
     first: BTreeMap<PeerId, String>,
-    /// Knows those that came later,
+    /// Provides the members that joined later, through the replicated state.
     group: Group,
-    /// and so does this, before the state is here.
+    /// Provides the members that joined later, until the replicated state has arrived.
     known_members: Arc<KnownMembers>,
 }
 
 impl MemberClients {
-    /// The other members of the group: those known from the start, and whoever the state and
-    /// `known_members` name.
+    /// Creates clients for the members known at startup and for those listed in the state or in
+    /// `known_members`.
     pub(crate) fn new(
         cluster: &InitialCluster,
         group: Group,
@@ -57,17 +56,17 @@ impl MemberClients {
         }
     }
 
-    /// The number that the members share.
+    /// Returns the group's fingerprint.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
-    /// The ids of those known from the start.
+    /// Returns the ids of the other members known at startup.
     pub(crate) fn ids(&self) -> impl Iterator<Item = PeerId> {
         self.first.keys().copied()
     }
 
-    /// The ids of all that are known, from wherever.
+    /// Returns the ids of the other members from all sources.
     pub(crate) fn all_ids(&self) -> BTreeSet<PeerId> {
         let mut ids: BTreeSet<PeerId> = self.ids().collect();
         let state = self.group.state().read();
@@ -83,7 +82,7 @@ impl MemberClients {
         ids
     }
 
-    /// Whether it is known where a member is.
+    /// Returns whether a member's address is known.
     pub(crate) fn knows(&self, member: PeerId) -> bool {
         self.url(member).is_some()
     }
@@ -95,7 +94,7 @@ impl MemberClients {
         known.or_else(|| Some(self.known_members.told(member)?.url))
     }
 
-    /// Calls a member; a call that takes longer than `limit` has failed.
+    /// Calls a member. The call fails if it takes longer than `limit`.
     async fn call<T, F: Future<Output = Result<T, Status>>>(
         &self,
         member: PeerId,
@@ -108,13 +107,13 @@ impl MemberClients {
         answer.unwrap_or_else(|| Err(Status::deadline_exceeded("no answer in time")))
     }
 
-    /// Who is there. Fails soon if nobody is.
+    /// Requests a member's identity. Fails quickly if the member is not running.
     pub(crate) async fn greet(&self, member: PeerId) -> Result<GreetResponse, Status> {
         self.greet_within(member, 0, GREETING_TIME_MAX).await
     }
 
-    /// Which cluster versions a member knows; it prepares for the `wanted` one first, unless that is
-    /// 0 (`tinykv_node::version`).
+    /// Requests the cluster versions that a member supports. Unless `wanted` is 0, the member first
+    /// prepares for that version (`tinykv_node::version`).
     pub(crate) async fn ask_to_prepare(
         &self,
         member: PeerId,
@@ -146,7 +145,7 @@ impl MemberClients {
             .await
     }
 
-    /// Asks another member on behalf of one that is to join.
+    /// Forwards a join request to another member.
     pub(crate) async fn join(
         &self,
         leader: PeerId,
@@ -159,8 +158,8 @@ impl MemberClients {
         .await
     }
 
-    /// Tells another member, which tells the leader, who a member is, what its data directory has seen, and
-    /// which cluster versions it knows.
+    /// Sends a member's identity, the starts recorded in its data directory and its supported
+    /// cluster versions to another member, which forwards them to the leader.
     pub(crate) async fn register(
         &self,
         leader: PeerId,

@@ -1,21 +1,24 @@
-//! The members of the group come and go while it works.
+//! Adds and removes members of the placement group without downtime.
 //!
-//! What is wanted stands in the replicated state: [`Command::InviteMember`](crate::state::Command)
-//! and [`Command::RemoveMember`](crate::state::Command), each decided by one entry. Whoever leads
-//! brings the membership of Raft there, one step at a time, and so does the next leader if this one
-//! dies in between; no step is remembered.
+//! The desired membership is stored in the replicated state:
+//! [`Command::InviteMember`](crate::state::Command) and
+//! [`Command::RemoveMember`](crate::state::Command) each take effect with a single entry. The
+//! leader moves the Raft membership toward it one step at a time. If the leader fails, the next one
+//! continues; no intermediate step is stored.
 //!
-//! * *In*: added by name and address, it gets an id that nobody had. Its process, started with `--join`,
-//!   asks any member whom it joins, makes its data directory theirs, and registers the number of that
-//!   directory. Only then it becomes a learner: the group is not touched by a process that never comes,
-//!   and nobody speaks to one whose directory is not known (D9). Called into life by the leader it gets a
-//!   snapshot; caught up, it votes.
-//! * *Out*: its record is gone, its id is refused for ever. A leader hands over first. As long as it has a
-//!   peer its process goes on, for it takes part in what takes it out, and may even be elected once more.
-//!   It ends when its peer is gone, or when it tries to register after that.
+//! * *Adding*: a member is added by name and address, and gets an unused id. Its process, started
+//!   with `--join`, requests the group from any member, binds its data directory to the group, and
+//!   registers the directory's incarnation. Only then does it become a learner. A process that
+//!   never starts thus does not affect the group, and no member contacts one whose directory is
+//!   unknown (D9). The leader creates the new peer and sends it a snapshot. Once it has caught up,
+//!   it becomes a voter.
+//! * *Removing*: the member's record is deleted and its id is permanently rejected. A leader first
+//!   transfers leadership. The process keeps running while it has a peer, because it participates
+//!   in its own removal and may even be elected again. It exits when its peer is removed, or when
+//!   it tries to register after that.
 //!
-//! A member that joined knows the others by what they told it (in its file `MEMBERS`), and, once it has
-//! the state, by that.
+//! A member that joined learns the others from the join response (stored in its file `MEMBERS`),
+//! and later from the replicated state.
 
 use std::time::Duration;
 
@@ -25,20 +28,20 @@ use tinykv_replica::{Peer, PeerChange, PeerRole, Region, StoreId};
 
 use crate::state::{MemberRecord, State};
 
-/// A voter silent for longer counts as away when another one is to leave.
+/// A voter that is silent for longer than this counts as unavailable when another is to be removed.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// What the leader does next.
+/// The leader's next step in a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Changes the membership.
     Change(PeerChange),
-    /// Lets another one lead, for it is to leave.
+    /// Transfers leadership, because the leader is being removed.
     HandOver,
 }
 
-/// What brings the membership nearer to what the state wants, if it is not there. `region` is the
-/// group's as applied, `own` the member that leads.
+/// Returns the next step toward the membership that `state` specifies, if one is needed. `region`
+/// is the group's applied membership, and `own` is the leader.
 pub fn next_step(
     state: &State,
     region: &Region,
@@ -63,7 +66,8 @@ pub fn next_step(
         Some(PeerRole::Learner) if is_caught_up(id) => Some(PeerChange::Promote(id)),
         Some(_) => None,
     });
-    // Who leads goes last: there may be nobody to hand over to before those who join vote.
+    // The leader is removed last, because it may have no successor until the joining members are
+    // voters.
     let hands_over = state.has_removed_member(own).then_some(Step::HandOver);
     let joining = joining.map(Step::Change);
     match planted(Mutant::LeftWithoutSuccessor) {
@@ -72,9 +76,10 @@ pub fn next_step(
     }
 }
 
-/// Why the group could not work without a voter, if so: a sentence for the operator who removes it.
-/// `silent` holds the members that do not answer the leader, and for how long. `behind` holds those that have
-/// not confirmed the leader's log; after an election that is every member that has not answered yet.
+/// Returns an error message for the administrator if the group would lose its quorum without
+/// `member`. `silent` lists the members that do not respond to the leader, with the duration.
+/// `behind` lists those that have not acknowledged the leader's log; after an election, that
+/// includes every member that has not responded yet.
 pub fn why_needed(
     region: &Region,
     member: PeerId,
@@ -99,10 +104,10 @@ pub fn why_needed(
     })
 }
 
-/// The member that was added under this name and this URL, and has yet to come.
+/// Returns the member that was added with this name and URL and has not joined yet.
 ///
 /// # Errors
-/// A sentence for whoever started a process that was not added so.
+/// A message for the administrator if no such member is waiting to join.
 pub fn invited<'s>(state: &'s State, name: &str, url: &str) -> Result<&'s MemberRecord, String> {
     let mut members = state.members().values();
     match members.find(|it| it.name == name) {
@@ -113,7 +118,7 @@ pub fn invited<'s>(state: &'s State, name: &str, url: &str) -> Result<&'s Member
         )),
         Some(member) if !member.is_invited() => Err(format!(
             "member {name} has joined already, with another data directory: bring that back, or \
-             remove the member and add it anew"
+             remove the member and add it again"
         )),
         Some(member) if member.url != url => Err(format!(
             "member {name} was added with the address {}, but is reached at {url} \
@@ -124,20 +129,21 @@ pub fn invited<'s>(state: &'s State, name: &str, url: &str) -> Result<&'s Member
     }
 }
 
-/// Why a member that wants to register is not registered.
+/// The reason why a member's registration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
-    /// It is asked again later: a sentence that says why.
+    /// The member should retry later, for the given reason.
     Later(&'static str),
-    /// It is not who it says: a sentence for it. It may not take part.
+    /// The member's identity does not match, so it may not participate. Holds the message for it.
     Foreign(String),
 }
 
-/// Whether a member may be proposed to register, as far as the one that it asks can tell. `known` is
-/// the incarnation under which that one met it, `state` the replicated state, `region` the group's.
+/// Checks, on the contacted member, whether a registration may be proposed. `known` is the
+/// incarnation that the contacted member has recorded for the registering one. `state` is the
+/// replicated state, and `region` is the group's membership.
 ///
-/// One that was removed is not refused while it still has a peer: its vote may be needed for the very
-/// step that takes it out, and whoever is refused ends.
+/// A removed member is not rejected permanently while it still has a peer. A rejected member exits,
+/// and its vote may be needed for its own removal.
 ///
 /// # Errors
 /// See [`Objection`].

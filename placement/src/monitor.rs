@@ -1,6 +1,8 @@
-//! The last hour of a cluster, as the leader has sampled it: latencies, traffic by key, free space, problems.
+//! The leader's samples of the cluster's last hour: latencies, traffic by key, free space and
+//! problems.
 //!
-//! Pure, and in memory only. A member has the samples of the times in which it led.
+//! The monitor does no I/O and keeps samples only in memory. A member has samples only for the
+//! periods in which it was the leader.
 
 mod bands;
 #[cfg(test)]
@@ -22,17 +24,17 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 const KEPT_MS: u64 = 3_600_000;
 
-/// A disk's forecast needs 15 minutes of samples, and looks 30 days ahead.
+/// A disk space forecast needs 15 minutes of samples and extends at most 30 days ahead.
 const FORECAST_SAMPLES_MIN: usize = 180;
 const FORECAST_MS_MAX: f64 = 30.0 * 86_400_000.0;
 
-/// See the module. Times are milliseconds since 1970.
+/// The samples of the last hour. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     samples: VecDeque<Sample>,
     /// The last known leader of each region.
     leaders: BTreeMap<GroupId, StoreId>,
-    /// When each problem was first seen, by its id.
+    /// The time each problem was first seen, by problem id.
     problems: BTreeMap<String, u64>,
 }
 
@@ -60,7 +62,7 @@ struct Calls {
 }
 
 impl Calls {
-    /// Sums up the calls that `count` selects from each bucket.
+    /// Aggregates the calls that `count` selects from each bucket.
     fn of(answers: &[(StoreId, SampleResponse)], count: fn(&Bucket) -> u64) -> Calls {
         let (mut latencies, mut per_s) = (BTreeMap::new(), 0.0);
         for (_, answer) in answers {
@@ -120,7 +122,7 @@ impl Monitor {
         });
     }
 
-    /// Takes in the problems of the present, and returns when each began.
+    /// Records the current problems and returns the time each was first seen.
     pub(crate) fn date(&mut self, problems: &[Problem], now_ms: u64) -> &BTreeMap<String, u64> {
         let since = |it: &Problem| {
             (
@@ -132,7 +134,8 @@ impl Monitor {
         &self.problems
     }
 
-    /// Another member leads: what changes meanwhile is not to count for the moment of the return.
+    /// Resets change tracking while another member leads, so that changes in that period are not
+    /// attributed to the moment this member leads again.
     pub(crate) fn pause(&mut self) {
         self.leaders.clear();
         self.problems.clear();
@@ -147,7 +150,8 @@ impl Monitor {
         self.samples.len() >= FORECAST_SAMPLES_MIN
     }
 
-    /// By the least-squares line through its free space, which rises and falls with each compaction.
+    /// Estimates the time until a store's disk is full. Uses a least-squares fit, because free
+    /// space fluctuates with each compaction.
     pub(crate) fn full_in_ms(&self, store: StoreId) -> Option<u64> {
         let points: Vec<(f64, f64)> = self
             .samples
@@ -170,7 +174,7 @@ impl Monitor {
     }
 }
 
-/// A second, to one decimal.
+/// Converts a count into a rate per second, rounded to one decimal place.
 fn rate(count: u64, answer: &SampleResponse) -> f64 {
     (count as f64 * 10_000.0 / answer.over_ms.max(1) as f64).round() / 10.0
 }

@@ -1,4 +1,4 @@
-//! HTTP on the same port: `/health`, `/metrics`, `/dashboard`, `/pd/api/v1/regions`.
+//! HTTP endpoints on the gRPC port: `/health`, `/metrics`, `/dashboard` and `/pd/api/v1/regions`.
 
 mod dashboard;
 mod regions;
@@ -24,19 +24,19 @@ use crate::service::{Service, count_complete, count_stores};
 use crate::state::StoreRecord;
 use crate::view::StoreState;
 
-/// Stores without space that `/health` names.
+/// Maximum number of full stores that `/health` lists.
 const NAMED_MAX: usize = 5;
 
-/// The way to the leader, whichever member is asked for a page.
+/// The handles that any member needs to forward a page request to the leader.
 #[derive(Clone)]
 pub(crate) struct ToLeader {
     pub(crate) service: Service,
     pub(crate) credentials: Credentials,
-    /// Ends streams of events.
+    /// Ends the event streams at shutdown.
     pub(crate) stop: Stop,
 }
 
-/// All pages of a placement process.
+/// Returns the router for all HTTP endpoints of a placement process.
 pub(crate) fn router(
     leader_loop: &Arc<LeaderLoop>,
     node: &NodeHandle<Machine>,
@@ -78,7 +78,7 @@ fn health(leader_loop: &LeaderLoop) -> Health {
     Health { healthy, message }
 }
 
-/// Figures taken when they are asked for.
+/// Metrics that are computed at scrape time.
 struct Figures {
     leader_loop: Arc<LeaderLoop>,
 }
@@ -135,7 +135,11 @@ impl Collector for Figures {
                 "Stores that joined.",
                 view.stores.len(),
             ),
-            ("tinykv_placement_stores_up", "Stores heard lately.", up),
+            (
+                "tinykv_placement_stores_up",
+                "Stores with a recent heartbeat.",
+                up,
+            ),
             (
                 "tinykv_placement_stores_out_of_space",
                 "Stores whose disk has no room for writes.",
@@ -143,12 +147,12 @@ impl Collector for Figures {
             ),
             (
                 "tinykv_placement_stores_down",
-                "Stores silent for long.",
+                "Stores silent beyond down_after_ms.",
                 down,
             ),
             (
                 "tinykv_placement_operators",
-                "Operators under way.",
+                "Running operators.",
                 view.operators.len(),
             ),
         ] {

@@ -1,9 +1,9 @@
-//! What a member of the placement group runs on: clocks, its peer of the group, its data directory, and
-//! the way to the other members.
+//! The environment of a placement member: clocks, its Raft peer, its data directory, and
+//! connections to the other members.
 //!
-//! The process gives it a node and gRPC (`node`), the simulator a simulated host and events. Nothing else
-//! in the leader loop, the registration or the services reads a clock, waits, writes or sends, so both
-//! run the same code. The futures they return need no runtime of their own.
+//! The process implements it with a node and gRPC (`node`), and the simulator with a simulated host
+//! and events. The leader loop, the registration and the services read clocks, wait, write and send
+//! only through it, so both run the same code. The returned futures need no runtime of their own.
 
 mod node;
 
@@ -26,27 +26,28 @@ use crate::state::Reply;
 
 pub(crate) use node::NodePlatform;
 
-/// Something that the platform does, and what comes of it.
+/// The future of an asynchronous platform operation.
 pub type PlatformFuture<'a, T> = futures::future::BoxFuture<'a, T>;
 
-/// See the module.
+/// The environment of a placement member. See the module documentation.
 pub trait Platform: Send + Sync {
-    /// Clocks and randomness.
+    /// Returns the source of time and randomness.
     fn env(&self) -> &dyn Env;
-    /// Ends after `time`, counted from the first poll.
+    /// Sleeps for `time`, measured from the first poll.
     fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()>;
 
-    /// The peer of the group that lives here.
+    /// Returns the local peer of the group.
     fn peer(&self) -> Option<Arc<RegionView>>;
-    /// The term and the end of the lease that the peer holds as leader, on the monotonic clock.
+    /// Returns the term and the expiry of the peer's leader lease, on the monotonic clock.
     fn lease(&self) -> Option<(Term, Duration)>;
-    /// Hears of every change of [`Platform::peer`] from now on.
+    /// Subscribes to future changes of [`Platform::peer`].
     fn changes(&self) -> watch::Receiver<()>;
-    /// The peer as its shard sees it.
+    /// Requests the peer's status from its shard.
     fn status(&self) -> PlatformFuture<'_, Option<GroupStatus>>;
     /// Creates the peer of a founding member.
     fn create(&self, birth: Birth);
-    /// Proposes a command, in that term or not at all, and waits until it is applied here.
+    /// Proposes a command and waits until it is applied locally. If `term` is given, the command is
+    /// proposed only in that term.
     fn propose(
         &self,
         command: Command,
@@ -56,29 +57,29 @@ pub trait Platform: Send + Sync {
     /// Changes the membership, or transfers leadership.
     fn admin(&self, action: AdminAction, deadline: Duration) -> PlatformFuture<'_, Outcome<Reply>>;
 
-    /// The starts that the data directory has seen, this one last.
+    /// Returns the process starts recorded in the data directory, ending with the current one.
     fn starts(&self) -> Starts;
-    /// Notes in the data directory that the leader registered this start.
+    /// Records in the data directory that the leader has registered this start.
     fn confirm_start(&self) -> PlatformFuture<'_, ()>;
-    /// Which cluster versions this member knows. If one is `wanted` (not 0) and known, its data directory
-    /// first refuses programs that do not know it.
+    /// Returns the cluster versions that this member supports. If `wanted` is nonzero and
+    /// supported, first marks the data directory so that it rejects programs without that version.
     fn prepare_for(&self, wanted: u32) -> PlatformFuture<'_, Knowledge>;
 
-    /// Calls `Greet` of a member, which is at this URL; the answer may never come.
+    /// Calls `Greet` on the member at `url`. The future may never resolve.
     fn greet(
         &self,
         member: PeerId,
         url: &str,
         request: GreetRequest,
     ) -> PlatformFuture<'static, Result<GreetResponse, Status>>;
-    /// Calls `Join` in the same way.
+    /// Calls `Join` on the member at `url`. The future may never resolve.
     fn join(
         &self,
         member: PeerId,
         url: &str,
         request: JoinRequest,
     ) -> PlatformFuture<'static, Result<JoinResponse, Status>>;
-    /// Calls `Register` in the same way.
+    /// Calls `Register` on the member at `url`. The future may never resolve.
     fn register(
         &self,
         member: PeerId,

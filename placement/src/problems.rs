@@ -1,24 +1,25 @@
-//! The problems of a cluster, for `tinykv-ctl status` and the dashboard alike.
+//! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
-/// A shorter stall may be a single slow write: a store needs five seconds to trust its disk again.
+/// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
+/// store takes five seconds to consider its disk healthy again.
 const STALL_REPORTED_MS: u64 = 8_000;
 
-/// Something that makes a cluster unhealthy.
+/// A condition that makes a cluster unhealthy.
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
-    /// Stays the same while the problem lasts.
+    /// An identifier that is stable while the problem lasts.
     pub id: String,
-    /// One sentence.
+    /// A one-sentence description.
     pub text: String,
-    /// The command that helps.
+    /// The suggested command.
     pub command: String,
 }
 
 impl Problem {
-    /// A problem that a command of `tinykv-ctl` helps with.
+    /// Creates a problem that suggests running `tinykv-ctl` with `arguments`.
     pub fn new(id: impl Into<String>, text: impl Into<String>, arguments: &str) -> Problem {
         Problem {
             id: id.into(),
@@ -27,7 +28,7 @@ impl Problem {
         }
     }
 
-    /// A member of placement is down.
+    /// Creates the problem for a placement member that does not respond.
     pub fn silent_member(name: &str, cause: &str) -> Problem {
         Problem::new(
             format!("member {name}"),
@@ -37,7 +38,7 @@ impl Problem {
     }
 }
 
-/// All that an overview shows.
+/// Returns all problems found in an overview.
 pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
     let (mut problems, total) = (Vec::new(), overview.regions_total);
     if overview.leader_member_id == 0 {
@@ -75,12 +76,12 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
         let is_explained = count <= silent.map(|it| u64::from(it.regions)).sum();
         let mut of_stores = problems[first_of_stores..].iter_mut();
         match of_stores.find(|it| is_explained && it.id.starts_with("silent ")) {
-            // A dead store is one problem, with all that follows from it.
+            // Report a dead store and its consequences as one problem.
             Some(cause) => cause.text = format!("{}; {text}", cause.text),
             None => problems.push(Problem::new("replicas", text, "region list --incomplete")),
         }
     }
-    // A backup by hand reports its failure to its caller.
+    // A manual backup reports its failure to its caller.
     if let Some(backups) = &overview.backups
         && let Some(schedule) = &backups.schedule
         && !backups.error.is_empty()
@@ -110,7 +111,7 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
             true => format!("explain store {id}  # start it again, or add a store to replace it"),
             false => format!("store drain {id}  # only if it cannot be started again"),
         };
-        // Its last report is out of date.
+        // The store's last report is stale, so skip the other checks.
         return vec![Problem::new(format!("silent {id}"), text, &arguments)];
     }
     if status.is_out_of_space {
@@ -123,7 +124,7 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
             "simulate add-store",
         ));
     }
-    // A full disk stalls, too.
+    // A full disk also stalls, and is already reported.
     if let Some(ms @ STALL_REPORTED_MS..) = status.stalled_ms.filter(|_| problems.is_empty()) {
         let text = format!(
             "the disk of store {id} ({address}) has been stalled for {} s: check the disk, and replace the store if it stays so",

@@ -1,4 +1,4 @@
-//! The process: from settings to a serving member, and to its end.
+//! The lifecycle of a placement process: startup, serving and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,13 +40,13 @@ use crate::platform::NodePlatform;
 use crate::resolver::MemberResolver;
 use crate::{cloning, pages};
 
-/// How long open requests may take to finish once the process is asked to end.
+/// Time allowed for in-flight requests to finish at shutdown.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// A member that listens and has recovered what it had, ready to serve.
+/// A member that has bound its port and recovered its state, and is ready to serve.
 ///
-/// Made for whoever runs a member inside another process; [`crate::main`] does it for a process
-/// of its own.
+/// Use this to run a member inside another process. [`crate::main`] runs one as a standalone
+/// process.
 pub struct Member {
     listener: Listener,
     guard: Arc<Guard>,
@@ -59,11 +59,12 @@ pub struct Member {
 }
 
 impl Member {
-    /// Binds the port, opens the data directory and starts the threads. A failure that must end the process later goes to `fatal`.
+    /// Binds the port, opens the data directory and starts the threads. Later fatal failures are
+    /// reported to `fatal`.
     ///
     /// # Errors
-    /// [`Failure::Configuration`] for a wrong setting or an address in use, [`Failure::Storage`]
-    /// for a directory that is in use, damaged or somebody else's.
+    /// [`Failure::Configuration`] for an invalid setting or an address in use, [`Failure::Storage`]
+    /// for a directory that is in use, is damaged or belongs to another member.
     pub async fn start(args: &Args, fatal: Fatal) -> Result<Member, Failure> {
         let credentials = args.common.security.credentials()?;
         let listener = Listener::bind(args.listen_address()?).await?;
@@ -160,15 +161,16 @@ impl Member {
         })
     }
 
-    /// Where this member listens.
+    /// Returns the address that this member listens on.
     pub fn address(&self) -> std::net::SocketAddr {
         self.listener.address()
     }
 
-    /// Serves until asked to stop; then hands leadership on, answers what is open and ends.
+    /// Serves until `stop` is requested. Then transfers leadership, completes in-flight requests
+    /// and returns.
     ///
     /// # Errors
-    /// [`Failure::Other`] when the server cannot go on.
+    /// [`Failure::Other`] if the server cannot continue.
     pub async fn serve(self, stop: Stop) -> Result<(), Failure> {
         let core_stop = Stop::new();
         let (monitor, until) = (
@@ -232,7 +234,7 @@ impl Member {
             outcome = &mut serving => Some(outcome),
             () = stop.requested() => None,
         };
-        // Streams end with the leadership, leadership with the leader loop.
+        // Stopping the leader loop ends the leadership, which in turn ends the streams.
         core_stop.request();
         let rest = async {
             self.node.shutdown().await;
@@ -257,7 +259,7 @@ impl Member {
     }
 }
 
-/// Has the guard enforce the policy as this member has applied it.
+/// Keeps the guard's access policy in sync with the one applied on this member.
 async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
     loop {
         let policy = state.read().policy();
@@ -273,17 +275,17 @@ async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
     }
 }
 
-/// What has not finished in time is dropped, as in a crash.
+/// Waits for `drain` up to a timeout. Unfinished work is then dropped, as in a crash.
 async fn drain_for(drain: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let limit = DRAIN_TIME_MAX + NodeOptions::default().evict_time_max;
     tokio::time::timeout(limit, drain).await.unwrap_or(Ok(()))
 }
 
-/// Runs a member in this process until it is asked to stop.
+/// Runs a member in this process until `stop` is requested.
 pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
     let member = tokio::select! {
         member = Member::start(&args, Fatal::exit_process()) => member?,
-        // One that joins waits for somebody to answer.
+        // A joining member can wait indefinitely for a response, so startup must be interruptible.
         () = stop.requested() => return Ok(()),
     };
     tracing::info!(
@@ -296,8 +298,8 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
     Box::pin(member.serve(stop)).await
 }
 
-/// A group that this member founds with others has these members, unless the directory says that it
-/// joined one.
+/// Returns the founding members from the arguments, or `None` if `--join` is given. They apply only
+/// if the data directory does not record a join.
 fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, Failure> {
     match args.contacts()?.is_empty() {
         true => args.initial_cluster(listener.address()).map(Some),
@@ -305,7 +307,7 @@ fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, 
     }
 }
 
-/// The group that this member founds with others, or joins.
+/// Returns the group that this member founds or joins.
 async fn find_cluster(
     args: &Args,
     founders: Option<InitialCluster>,
@@ -335,19 +337,19 @@ async fn find_cluster(
     }
 }
 
-/// The other members have to be reachable by HTTP, as far as their addresses say.
+/// Checks that the other members' addresses form valid HTTP endpoints.
 fn check_addresses(cluster: &InitialCluster) -> Result<(), Failure> {
     let own = cluster.own();
     let mut others = cluster.members().iter().filter(|it| it.id != own.id);
     match others.find(|member| Endpoint::from_shared(member.url()).is_err()) {
         None => Ok(()),
         Some(FirstMember { address, .. }) => Err(Failure::configuration(format!(
-            "invalid --initial-cluster: `{address}` is no address"
+            "invalid --initial-cluster: `{address}` is not a valid address"
         ))),
     }
 }
 
-/// Makes the directory this member's at its first start.
+/// Binds the data directory to this member at its first start.
 fn establish(
     dir: &mut DataDir,
     args: &Args,

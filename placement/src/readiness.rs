@@ -1,5 +1,5 @@
-//! Which processes are ready for a newer cluster version (`tinykv_node::version`), as the leader
-//! hears it. Pure.
+//! The leader's record of which processes are ready for a newer cluster version
+//! (`tinykv_node::version`). This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,20 +10,20 @@ use tinykv_replica::StoreId;
 
 use crate::state::State;
 
-/// Obstacles that one sentence names.
+/// Maximum number of obstacles listed in one message.
 const NAMED_MAX: usize = 3;
 
-/// What a process says of cluster versions.
+/// A process's report on cluster versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Knowledge {
-    /// The newest version its program can work with.
+    /// The newest version that its program supports.
     pub known: u32,
-    /// The version that a program must know to be started on its data directory.
+    /// The version that a program must support to start on its data directory.
     pub required: u32,
 }
 
 impl Knowledge {
-    /// As it stands in messages, where 0 means the first version.
+    /// Converts the values of a message, in which 0 means the first version.
     pub fn told(known: u32, required: u32) -> Knowledge {
         Knowledge {
             known: known.max(CLUSTER_VERSION_MIN),
@@ -41,7 +41,7 @@ pub enum Process {
     Store(StoreId),
 }
 
-/// What the processes of the cluster have said since this leadership began.
+/// The version reports received since this leadership started.
 #[derive(Debug, Default)]
 pub struct Readiness {
     heard: BTreeMap<Process, Knowledge>,
@@ -49,39 +49,41 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// A process says what it knows.
+    /// Records a process's report.
     pub fn hear(&mut self, process: Process, knowledge: Knowledge) {
         self.heard.insert(process, knowledge);
     }
 
-    /// A process does not answer: what it may have said before counts no more.
+    /// Discards the report of a process that does not respond.
     pub fn miss(&mut self, process: Process) {
         self.heard.remove(&process);
     }
 
-    /// What a store said last.
+    /// Returns a store's latest report.
     pub fn of_store(&self, store: StoreId) -> Option<Knowledge> {
         self.heard.get(&Process::Store(store)).copied()
     }
 
-    /// The version that data directories are to be made ready for; 0: none.
+    /// Returns the version that data directories should prepare for, or 0 for none.
     pub fn wanted(&self) -> u32 {
         self.wanted.unwrap_or(0)
     }
 
-    /// Begins or ends to make data directories ready.
+    /// Starts or stops the preparation of data directories for a version.
     pub fn want(&mut self, version: Option<u32>) {
         self.wanted = version;
     }
 
-    /// The newest version that all processes know; the one in force while some have said nothing.
+    /// Returns the newest version that all processes support, or the active version if some have
+    /// not reported.
     pub fn possible(&self, state: &State) -> u32 {
         let known = processes(state).map(|process| Some(self.heard.get(&process)?.known));
         let lowest = known.min().flatten().unwrap_or(0);
         lowest.max(state.cluster_version())
     }
 
-    /// What keeps a version from being in force, as a clause; `None`: every program knows it.
+    /// Returns a clause that lists the processes not known to support `version`, or `None` if all
+    /// support it.
     pub fn why_unknown(&self, state: &State, version: u32) -> Option<String> {
         self.obstacles(state, |process, knowledge| match knowledge {
             Some(knowledge) if knowledge.known >= version => None,
@@ -93,7 +95,8 @@ impl Readiness {
         })
     }
 
-    /// The same once every program knows it; `None`: no directory can go back to one that does not.
+    /// Returns a clause that lists the processes whose data directory is not prepared for
+    /// `version`. `None` means that no directory can be downgraded to a program without it.
     pub fn why_unprepared(&self, state: &State, version: u32) -> Option<String> {
         self.obstacles(state, |process, knowledge| {
             let is_prepared = knowledge.is_some_and(|knowledge| knowledge.required >= version);
@@ -118,14 +121,14 @@ impl Readiness {
     }
 }
 
-/// All processes that have to know the version in force.
+/// Returns all processes that must support the active version.
 fn processes(state: &State) -> impl Iterator<Item = Process> {
     let members = state.members().values().filter(|it| !it.is_invited());
     let members = members.map(|it| Process::Member(it.id));
     members.chain(state.present_stores().map(Process::Store))
 }
 
-/// A process with its address.
+/// Displays a process with its address.
 struct Named<'s> {
     process: Process,
     state: &'s State,

@@ -1,8 +1,9 @@
-//! How a member comes to take part in the group: it meets the others, is born, and registers. One that
-//! joins was told of the others, registers, and is called into life by the leader.
+//! A member's entry into the group. A founding member contacts the others, creates its peer and
+//! registers. A joining member already knows the others; it registers, and the leader then creates
+//! its peer.
 //!
-//! [`KnownMembers`] says why. Whatever is refused here is refused for good: the process ends with
-//! the exit code of storage, because it is the data directory that may not take part.
+//! [`KnownMembers`] explains the reasons. Every rejection here is permanent. The process exits with
+//! the storage exit code, because it is the data directory that may not participate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -21,33 +22,33 @@ use crate::known_members::KnownMembers;
 use crate::member_clients::MemberClients;
 use crate::state::{MemberRecord, Refusal, Reply};
 
-/// Between two rounds of questions.
+/// Delay between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Between two looks whether this member was removed.
+/// Interval between checks for this member's removal.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
-/// Rounds after which the log says whom this member waits for.
+/// Number of rounds between two log messages that list the missing members.
 const ROUNDS_UNTIL_TOLD: u32 = 30;
 
-/// Makes this member take part.
+/// The task that registers this member with the group.
 pub(crate) struct Registration {
     pub(crate) member_clients: Arc<MemberClients>,
     pub(crate) known_members: Arc<KnownMembers>,
     pub(crate) group: Group,
-    /// Named where it is refused.
+    /// The path of the data directory, for error messages.
     pub(crate) data_dir: PathBuf,
-    /// This member.
+    /// This member's record.
     pub(crate) record: MemberRecord,
-    /// The group's first state, if this member is not born yet.
+    /// The group's initial state, if this member has yet to create its peer.
     pub(crate) birth: Option<Birth>,
-    /// Whether it joins, or joined, a group that others founded.
+    /// Whether this member joins, or has joined, an existing group.
     pub(crate) is_joining: bool,
 }
 
 impl Registration {
-    /// Works until this member is registered, or until asked to stop.
+    /// Registers this member, then watches for its removal until `stop` is requested.
     ///
     /// # Errors
-    /// [`Failure::Storage`] when the data directory may not take part.
+    /// [`Failure::Storage`] if the data directory may not participate in the group.
     pub(crate) async fn run(mut self, stop: &Stop) -> Result<(), Failure> {
         if !self.has_met_all() && !self.meet_all(stop).await? {
             return Ok(());
@@ -56,7 +57,7 @@ impl Registration {
             self.group.platform().create(birth);
         }
         if self.is_joining && !self.known_members.took_part() {
-            // Nobody speaks to it before.
+            // The other members do not contact a joining member until it has registered.
             self.register(stop).await?;
         }
         if !self.known_members.took_part() {
@@ -72,8 +73,9 @@ impl Registration {
         self.watch_for_removal(stop).await
     }
 
-    /// Waits until an entry of the group is applied here. One that joins may be removed before, and
-    /// then nobody calls it into life: it asks now and then. False if asked to stop.
+    /// Waits until an entry of the group is applied locally. Returns false if `stop` is requested.
+    /// A joining member re-registers periodically, because it may be removed first and its peer
+    /// would then never be created.
     async fn take_part(&self, stop: &Stop) -> Result<bool, Failure> {
         let mut asked_at = self.group.now();
         while self.group.state().read().cluster_id().is_none() {
@@ -88,14 +90,14 @@ impl Registration {
         Ok(true)
     }
 
-    /// Keeps programs that do not know the version in force from this data directory. One that was
-    /// there when it was raised has done so before.
+    /// Marks the data directory so that it rejects programs without the active cluster version. A
+    /// member that was present when the version was raised has already done so.
     async fn follow_cluster_version(&self) {
         let in_force = self.group.state().read().cluster_version();
         self.group.platform().prepare_for(in_force).await;
     }
 
-    /// Hears from the leader what time it is, so as to go on with that if it ends.
+    /// Fetches the leader's time, so that this member can continue from it if the leader fails.
     async fn hear_time(&self) {
         let known_leader = self.group.known_leader();
         let Some(leader) = known_leader.leader.filter(|_| !known_leader.leads) else {
@@ -110,7 +112,7 @@ impl Registration {
         }
     }
 
-    /// Looks now and then whether the peer here was removed, which destroys it.
+    /// Periodically checks whether the local peer was removed, which destroys it.
     async fn watch_for_removal(&self, stop: &Stop) -> Result<(), Failure> {
         loop {
             if !self.pause(REMOVAL_PAUSE, stop).await {
@@ -132,7 +134,7 @@ impl Registration {
         }
     }
 
-    /// Waits that long. False if asked to stop.
+    /// Sleeps for `time`. Returns false if `stop` is requested.
     async fn pause(&self, time: Duration, stop: &Stop) -> bool {
         tokio::select! {
             biased;
@@ -141,21 +143,22 @@ impl Registration {
         }
     }
 
-    /// Whether it hears of no leader, or does not know where that is: others may have come and gone while
-    /// it was away, and this one with them.
+    /// Returns whether the leader or its address is unknown. The membership may have changed while
+    /// this member was down, and this member may have been removed.
     fn is_lost(&self) -> bool {
         let leader = self.group.known_leader().leader;
         leader.is_none_or(|leader| leader != self.record.id && !self.member_clients.knows(leader))
     }
 
-    /// Whether the peer that took part lives here no more.
+    /// Returns whether this member has participated in the group and its peer is gone.
     async fn was_removed(&self) -> bool {
         let platform = self.group.platform();
         let is_gone = platform.peer().is_none();
         is_gone && self.known_members.took_part() && platform.status().await.is_none()
     }
 
-    /// Another process was let in since, on a copy of this data directory that was made meanwhile.
+    /// Returns a refusal if another process has since registered with a copy of this data
+    /// directory.
     fn find_copy(&self) -> Option<Refusal> {
         let state = self.group.state().read();
         let known = state.members().get(&self.record.id)?;
@@ -172,7 +175,7 @@ impl Registration {
     fn removed(&self) -> Failure {
         Failure::storage(format!(
             "member {} was removed from the placement group: its data directory may be deleted; to \
-             come back it must be added anew, with an empty one",
+             come back it must be added again, with an empty one",
             self.record.name
         ))
     }
@@ -182,7 +185,8 @@ impl Registration {
         ids.all(|id| self.known_members.incarnation(id).is_some())
     }
 
-    /// Asks the others who they are until all have answered. False if asked to stop before.
+    /// Requests the identity of each other member until all have responded. Returns false if `stop`
+    /// is requested first.
     async fn meet_all(&self, stop: &Stop) -> Result<bool, Failure> {
         let mut met: BTreeMap<PeerId, u64> = BTreeMap::new();
         for round in 1_u32.. {
@@ -202,7 +206,7 @@ impl Registration {
                 );
             }
             for id in missing {
-                // Not there yet, or gone again: asked again.
+                // The member is not up. Retry in the next round.
                 let Ok(answer) = self.member_clients.greet(id).await else {
                     continue;
                 };
@@ -219,7 +223,8 @@ impl Registration {
         Ok(true)
     }
 
-    /// Whoever knows this member under another incarnation knew it before its directory was lost.
+    /// Fails if another member knows this one under a different incarnation, which means that the
+    /// original data directory was lost.
     fn check_answer(&self, other: PeerId, known: u64) -> Result<(), Failure> {
         if known == 0 || known == self.record.incarnation {
             return Ok(());
@@ -232,7 +237,7 @@ impl Registration {
         )))
     }
 
-    /// Registers with the leader, whoever that is, once per start.
+    /// Registers this start with the current leader, and retries until there is a result.
     async fn register(&self, stop: &Stop) -> Result<(), Failure> {
         loop {
             match self.try_to_register().await {
@@ -252,7 +257,8 @@ impl Registration {
         }
     }
 
-    /// Why this member may not take part, if it may not; `None` if nobody could say.
+    /// Makes one attempt to register. Returns `Some(None)` on success, `Some(Some(reason))` if this
+    /// member may not participate, and `None` if no member could decide.
     async fn try_to_register(&self) -> Option<Option<String>> {
         let known_leader = self.group.known_leader();
         if known_leader.leads {
@@ -273,7 +279,8 @@ impl Registration {
                 Err(_) => None,
             };
         }
-        // Who has yet to join knows of no leader, or not where it is: one of the others does.
+        // A member that has yet to join may not know the leader or its address, but another member
+        // does.
         let candidates = match known_leader.leader {
             Some(leader) if self.member_clients.knows(leader) => BTreeSet::from([leader]),
             _ => self.member_clients.all_ids(),
@@ -297,5 +304,5 @@ impl Registration {
 }
 
 fn cannot_write(error: &std::io::Error) -> Failure {
-    Failure::storage(format!("cannot write whom this member knows: {error}"))
+    Failure::storage(format!("cannot persist the known members: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Where the transport finds the other members, and who they must be.
+//! Resolves the addresses and expected identities of the other members for the transport.
 
 use std::sync::Arc;
 
@@ -12,26 +12,27 @@ use crate::config::InitialCluster;
 use crate::known_members::{KnownMembers, Named};
 use crate::machine::SharedState;
 
-/// Where the other members are: as configured, or as they were added; those that were removed, too, as
-/// long as they have a peer that is to be told. Who they are: as they were met,
-/// and as they registered; nobody else speaks for them, and nobody else is spoken to (D9, M12).
+/// Resolves the other members. Addresses come from the configuration or from `member add`. Removed
+/// members are included while they have a peer that must learn of the removal. Identities come from
+/// the first contact and from registration. The transport neither accepts messages from nor sends
+/// them to any other identity (D9, M12).
 ///
-/// One that was away while others came may be met by nobody it knows. So a member that is known from
-/// nowhere is taken at its word, until there is a better one: it has a place in the group, or the
-/// group would not have told it where this one is.
+/// A member that was down while others joined may be contacted only by members unknown to it. An
+/// unknown member's self-introduction is therefore trusted until a better source is available. Such
+/// a member must belong to the group, or it would not have this member's address.
 pub struct MemberResolver {
-    /// The members known from the start.
+    /// The members known at startup.
     pub cluster: InitialCluster,
-    /// Those that this one met or was told of.
+    /// The members that this one has contacted or learned about.
     pub known_members: Arc<KnownMembers>,
-    /// The replicated state as applied here.
+    /// The replicated state as applied on this member.
     pub state: SharedState,
     /// The certificates of this member.
     pub credentials: Credentials,
 }
 
 impl MemberResolver {
-    /// Where a member is, and who it must be, if that is known.
+    /// Returns a member's address and expected identity, if they are known.
     pub fn destination(&self, id: PeerId) -> Option<Destination> {
         let state = self.state.read();
         let registered = state.registered_member(id);

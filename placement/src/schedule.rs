@@ -1,13 +1,13 @@
-//! What should be done, as a pure function of what is known.
+//! The scheduler: computes decisions as a pure function of the view.
 //!
-//! [`plan`] looks at the view and returns decisions, each with the rule that fired, its inputs and
-//! the candidates that lost, so that a decision can be explained and a plan be simulated. The
-//! leader loop turns a decision into an [`Operator`], whose steps are driven by the heartbeats of its
-//! region: a step's order is repeated until a heartbeat shows its effect, every order carries the
-//! epoch it was made for, and each step is idempotent (M10).
+//! [`plan`] reads the view and returns decisions. Each records the rule that fired, its inputs and
+//! the rejected candidates, so that decisions can be explained and plans simulated. The leader loop
+//! turns a decision into an [`Operator`], whose steps are driven by the heartbeats of its region. A
+//! step's order is resent until a heartbeat shows its effect. Every order carries the epoch it was
+//! made for, and every step is idempotent (M10).
 //!
-//! Safety does not rest on the plan alone. Whether a peer may be removed is asked again when the
-//! order is sent ([`Step`]), with what is known then.
+//! Safety does not depend on the plan alone. Whether a peer may be removed is checked again,
+//! against the current view, when the order is sent ([`Step`]).
 
 mod balance_leaders;
 mod balance_regions;
@@ -63,24 +63,24 @@ pub use under_way::Operators;
 
 pub(crate) use cluster::Cluster;
 
-/// Operators running at once in the whole cluster.
+/// Maximum number of concurrent operators in the cluster.
 const OPERATORS_MAX: usize = 64;
 
-/// One thing to do, and why.
+/// An action on a region, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Which region it is about.
+    /// The region to act on.
     pub region: GroupId,
-    /// The epoch it was made for.
+    /// The region epoch that the decision was made for.
     pub epoch: RegionEpoch,
-    /// What to do.
+    /// The action to execute.
     pub action: Action,
-    /// Why this and nothing else.
+    /// The reason for choosing this action over the alternatives.
     pub reason: Reason,
 }
 
 impl Decision {
-    /// Of a rule that has chosen a store by what each has.
+    /// Creates the decision of a rule that chose a store by its count or load.
     fn new(
         region: &RegionView,
         action: Action,
@@ -102,66 +102,66 @@ impl Decision {
     }
 }
 
-/// What can be done to a region.
+/// An action on a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A learner is added on the store, catches up, and is promoted.
+    /// Adds a learner on a store, waits for it to catch up, and promotes it.
     AddReplica {
-        /// Where.
+        /// The store for the new peer.
         to: StoreId,
     },
-    /// As [`Action::AddReplica`]; then the old peer is removed.
+    /// Adds a replica like [`Action::AddReplica`], then removes the old peer.
     ReplaceReplica {
-        /// Which goes.
+        /// The peer to remove.
         old: PeerId,
-        /// Where it is.
+        /// The store of the old peer.
         from: StoreId,
-        /// Where its successor will be.
+        /// The store for the new peer.
         to: StoreId,
     },
-    /// A learner that is already there catches up and is promoted.
+    /// Waits for an existing learner to catch up, and promotes it.
     PromoteLearner {
-        /// Which.
+        /// The learner to promote.
         peer: PeerId,
-        /// Where it is.
+        /// The learner's store.
         store: StoreId,
     },
-    /// A peer is removed; if it leads, another one does first.
+    /// Removes a peer. If it is the leader, leadership is transferred first.
     RemovePeer {
-        /// Which.
+        /// The peer to remove.
         peer: PeerId,
-        /// Where it is.
+        /// The peer's store.
         from: StoreId,
-        /// The store whose peer takes over, if `peer` leads.
+        /// The store to transfer leadership to, if `peer` is the leader.
         leader_to: Option<StoreId>,
     },
-    /// Another voter takes over.
+    /// Transfers leadership to another voter.
     TransferLeader {
-        /// Who leads now.
+        /// The store of the current leader.
         from: StoreId,
-        /// Who should.
+        /// The store of the new leader.
         to: StoreId,
     },
-    /// The region becomes several.
+    /// Splits the region.
     Split {
-        /// Where, ascending; empty: in the middle, as the leader finds.
+        /// The split keys in ascending order. If empty, the leader splits in the middle.
         keys: Vec<Bytes>,
     },
-    /// The region becomes a part of its neighbour. Its peers come to the neighbour's stores first.
+    /// Merges the region into a neighbour. Its peers first move to the neighbour's stores.
     Merge {
-        /// The neighbour.
+        /// The neighbour to merge into.
         target: GroupId,
     },
 }
 
-/// Adds decisions to those already made, at most so many.
+/// A rule. Given the decisions made so far and a limit, it returns additional decisions.
 type Planner = fn(Cluster<'_>, &[Decision], usize) -> Vec<Decision>;
 
-/// Decides what to do next. Pure: equal arguments, equal answer, in order of importance.
+/// Returns the next decisions, most important first. The result depends only on the arguments.
 ///
-/// A region gets at most one decision, and none while an operator is under way for it, while its
-/// leader is not known, while it is in a joint configuration, or while it is left alone after
-/// something was done by hand. The work is linear in the regions, times the few moves planned.
+/// A region gets at most one decision. It gets none while it has a running operator, has no known
+/// leader, is in a joint configuration, or is in the hands-off period after a manual operator. The
+/// cost is linear in the number of regions, times the few planned moves.
 pub fn plan(view: &ClusterView, settings: &Settings, now: Duration) -> Vec<Decision> {
     let cluster = Cluster::new(view, settings, now);
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());

@@ -1,8 +1,10 @@
-//! gRPC: `pdpb.PD`, `keyspacepb.Keyspace` and our own `tinykv.placement.Placement`.
+//! The gRPC services: `pdpb.PD`, `keyspacepb.Keyspace` and TinyKV's own
+//! `tinykv.placement.Placement`.
 //!
-//! Handlers only translate: a question goes to the leader loop and the state, the answer back into a
-//! message. Rules of WIRE A2 for every answer: a header is always there and its error absent on
-//! success; a wrong cluster id is FAILED_PRECONDITION; not leading is UNAVAILABLE.
+//! Handlers only translate: they pass a request to the leader loop and the state, and convert the
+//! result into a message. Every response follows WIRE A2. It always has a header, whose error is
+//! absent on success. A wrong cluster id yields FAILED_PRECONDITION, and a member that is not the
+//! leader returns UNAVAILABLE.
 
 mod access;
 mod audit;
@@ -51,25 +53,25 @@ pub(crate) use overview::{count_complete, count_stores};
 
 use client_kind::ClientKinds;
 
-/// What a stream of answers is.
+/// A stream of responses.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// How long an election is waited out. Just under the two seconds that released clients give a
-/// call: a look-up that fails makes some of them lose writes (WIRE A2).
+/// Maximum time that a request waits for an election. It is just under the two-second timeout of
+/// released clients, some of which lose writes when a lookup fails (WIRE A2).
 const PATIENCE: Duration = Duration::from_millis(1_900);
 
-/// Between two questions of who leads.
+/// Delay between two attempts to find the leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(20);
 
-/// Who leads.
+/// The location of the placement leader.
 enum Leader {
-    /// This member.
+    /// This member is the leader.
     Here(Arc<Leadership>),
-    /// Another one.
+    /// Another member is the leader.
     There(PeerId),
 }
 
-/// All services. Cheap to clone.
+/// The implementation of all services. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     shared: Arc<Shared>,
@@ -79,12 +81,13 @@ struct Shared {
     leader_loop: Arc<LeaderLoop>,
     member_clients: Arc<MemberClients>,
     known_members: Arc<KnownMembers>,
-    /// Members known from the start.
+    /// The members known at startup.
     first: Vec<FirstMember>,
     client_kinds: ClientKinds,
-    /// Held while the policy or the record of backups is changed: each revision builds on the one before.
+    /// Serializes changes to the policy and the backup record, because each revision builds on the
+    /// previous one.
     revision_turn: tokio::sync::Mutex<()>,
-    /// Held during a simulation, which takes a processor.
+    /// Serializes simulations, each of which occupies a CPU core.
     simulation_turn: Arc<tokio::sync::Mutex<()>>,
     /// Locked after the state and the coordinator.
     monitor: parking_lot::Mutex<Monitor>,
@@ -111,19 +114,19 @@ impl Service {
         }
     }
 
-    /// The leadership of this member, if it surely leads at this moment.
+    /// Returns this member's leadership if its lease is currently valid.
     pub fn leadership(&self) -> Option<Arc<Leadership>> {
         self.leader_loop().leadership()
     }
 
-    /// Whether this member knows placement's time.
+    /// Returns whether this member knows placement's time.
     pub fn knows_time(&self) -> bool {
         let group = self.group();
         group.clock().at(group.now()).is_some()
     }
 
-    /// By how many milliseconds the wall clock is ahead of placement's time, if that is worth telling;
-    /// 0 otherwise.
+    /// Returns how far the wall clock is ahead of placement's time in milliseconds, or 0 if the
+    /// difference is insignificant.
     pub fn clock_ahead_ms(&self) -> i64 {
         let group = self.group();
         group.clock().ahead_ms(group.wall_clock(), group.now())
@@ -137,7 +140,8 @@ impl Service {
         self.shared.leader_loop.group()
     }
 
-    /// The leadership of this member, waiting out an election; UNAVAILABLE if another one leads.
+    /// Returns this member's leadership, waiting for an election to finish. Fails with UNAVAILABLE
+    /// if this member is not the leader.
     async fn lead(&self) -> Result<Arc<Leadership>, Status> {
         match self.find_leader().await {
             Some(Leader::Here(leadership)) => Ok(leadership),
@@ -147,8 +151,8 @@ impl Service {
         }
     }
 
-    /// Who leads, waiting out an election. Another member is believed to lead only if it says so
-    /// now: Raft notices a dead leader later than whoever asks it.
+    /// Finds the leader, waiting for an election to finish. Another member counts as the leader
+    /// only if it confirms that, because a direct call detects a dead leader sooner than Raft does.
     async fn find_leader(&self) -> Option<Leader> {
         let search = async {
             loop {
@@ -167,7 +171,7 @@ impl Service {
         self.group().within(PATIENCE, search).await
     }
 
-    /// Checks the cluster id of a request and makes the header of its answer.
+    /// Checks a request's cluster id and builds the response header.
     fn header(
         &self,
         request: Option<&pdpb::RequestHeader>,
@@ -183,7 +187,8 @@ impl Service {
         }
     }
 
-    /// As [`Service::header`]; operators may ask before they know the cluster's id.
+    /// Like [`Service::header`], but accepts cluster id 0, because an administrator may not know
+    /// the id yet.
     fn operator_header(
         &self,
         request: Option<&pdpb::RequestHeader>,
@@ -194,14 +199,14 @@ impl Service {
         }
     }
 
-    /// The cluster's id; UNAVAILABLE before the first leader has chosen it.
+    /// Returns the cluster id. Fails with UNAVAILABLE until the first leader has chosen it.
     fn cluster_id(&self) -> Result<u64, Status> {
         let id = self.group().state().read().cluster_id();
         id.ok_or_else(|| Status::unavailable("the placement group has not begun to work yet"))
     }
 }
 
-/// Answers a call with what a method of the service says.
+/// Wraps the result of a service method in a gRPC response.
 async fn respond<T>(
     answer: impl Future<Output = Result<T, Status>>,
 ) -> Result<Response<T>, Status> {
@@ -215,7 +220,7 @@ fn success(cluster_id: u64) -> pdpb::ResponseHeader {
     }
 }
 
-/// The header of an answer that says no.
+/// Adds an error to a response header.
 fn failure(
     mut header: pdpb::ResponseHeader,
     kind: pdpb::ErrorType,
@@ -228,7 +233,7 @@ fn failure(
     header
 }
 
-/// The header of an answer that a command was refused with.
+/// Adds the error for a rejected command to a response header.
 fn refusal(header: pdpb::ResponseHeader, refusal: &Refusal) -> pdpb::ResponseHeader {
     let kind = match refusal {
         Refusal::AlreadyBootstrapped => pdpb::ErrorType::AlreadyBootstrapped,
@@ -260,7 +265,8 @@ fn refusal(header: pdpb::ResponseHeader, refusal: &Refusal) -> pdpb::ResponseHea
     failure(header, kind, refusal.to_string())
 }
 
-/// Commands of ours may be repeated, so whatever happened the asker tries again.
+/// Converts any proposal error into UNAVAILABLE, so that the client retries. Placement commands are
+/// safe to repeat.
 fn unavailable(error: &ProposeError) -> Status {
     Status::unavailable(error.to_string())
 }

@@ -1,13 +1,16 @@
-//! The replicated state of the placement group: pure, deterministic, no clock, no I/O.
+//! The replicated state of the placement group. It is deterministic and uses no clock or I/O.
 //!
-//! [`State::apply`] turns one [`Command`] into a [`Reply`] and the rows that changed. The rows go
-//! into the engine in the same batch as the applied index, so [`State::restore`] from the rows is
-//! always the state as of that index, after a restart as after a snapshot.
+//! [`State::apply`] turns one [`Command`] into a [`Reply`] and the changed rows. The rows are
+//! written to the engine in the same batch as the applied index. [`State::restore`] therefore
+//! always yields the state as of that index, after a restart or a snapshot.
 //!
-//! Invariants: an id is handed out once (M9); the timestamp bound never falls (M9); a store's
-//! incarnation never changes, its start number never falls, and of two copies of its directory one is
-//! let in (D9); routes do not overlap and an
-//! epoch never falls (M1, M8).
+//! Invariants:
+//!
+//! - An id is allocated only once (M9).
+//! - The timestamp bound never decreases (M9).
+//! - A store's incarnation never changes, its start number never decreases, and only one of two
+//!   copies of its directory is admitted (D9).
+//! - Routes do not overlap, and an epoch never decreases (M1, M8).
 
 mod access;
 mod backups;
@@ -50,45 +53,47 @@ pub use routes::{Replaced, Routes};
 pub use rows::{DecodeError, RestoreError, Row, RowChange};
 pub use settings::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
 
-/// Ids below this one are never handed out: members of the placement group have small fixed ones.
+/// The lowest id that is allocated. Smaller ids are reserved for members of the placement group.
 pub const FIRST_ID: u64 = 1_000;
 
-/// The longest run of ids one command hands out.
+/// Maximum number of ids that one command reserves.
 pub const IDS_PER_COMMAND_MAX: u32 = 100_000;
 
-/// What every member of the group knows after the same entry.
+/// The replicated state, which is identical on all members that have applied the same entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Random, chosen by the first leader; 0 until then.
+    /// A random id chosen by the first leader, or 0 until then.
     cluster_id: u64,
-    /// The first id nobody has. Only grows.
+    /// The first unallocated id. It never decreases.
     next_id: u64,
-    /// No timestamp at or above this was served, milliseconds since the Unix epoch. Only grows.
+    /// An exclusive upper bound on all served timestamps, in milliseconds since the Unix epoch. It
+    /// never decreases.
     timestamp_bound_ms: u64,
-    /// How far placement's time is behind the leader's wall clock.
+    /// The lag of placement's time behind the leader's wall clock.
     clock_lag_ms: u64,
-    /// Whether the first regions are in.
+    /// Whether the first regions have been registered.
     bootstrapped: bool,
-    /// The cluster version in force (see `tinykv_node::version`). Only grows.
+    /// The active cluster version (see `tinykv_node::version`). It never decreases.
     cluster_version: u32,
     settings: Settings,
     stores: BTreeMap<StoreId, StoreRecord>,
-    /// Tombstones that operators had removed. Their directories may still lie somewhere, so their
-    /// ids are refused for ever (D9). Only grows, by a few bytes a store.
+    /// The ids of tombstone stores whose records an administrator has removed. They are rejected
+    /// permanently, because their data directories may still exist (D9). The set only grows, by a
+    /// few bytes per store.
     forgotten: BTreeSet<StoreId>,
-    /// Stores that are to lead nothing, until that is ended.
+    /// Stores that must not have leaders until their eviction is cancelled.
     evicted: BTreeSet<StoreId>,
     /// Prefixes whose keys stay in one region.
     kept_prefixes: KeptPrefixes,
-    /// How far back transactional keys can be read.
+    /// The safe point and the holds for transactional keys.
     history: History,
     /// Users, roles and grants.
     policy: Arc<Policy>,
     backups: Backups,
-    /// Members of the group itself, invited ones among them.
+    /// The members of the placement group, including invited ones.
     members: BTreeMap<PeerId, MemberRecord>,
-    /// Members that were removed: they never come back under their ids (D9). Who they were is kept, for
-    /// they have to be reached until they are gone.
+    /// Removed members, whose ids can never rejoin (D9). Their records are kept because they must
+    /// stay reachable until their peers are gone.
     removed_members: BTreeMap<PeerId, MemberRecord>,
     routes: Routes,
 }
@@ -118,17 +123,18 @@ impl Default for State {
 }
 
 impl State {
-    /// The cluster's id; `None` until the first leader has chosen it.
+    /// Returns the cluster id, or `None` until the first leader has chosen it.
     pub fn cluster_id(&self) -> Option<u64> {
         (self.cluster_id != 0).then_some(self.cluster_id)
     }
 
-    /// The first id nobody has yet.
+    /// Returns the first unallocated id.
     pub fn next_id(&self) -> u64 {
         self.next_id
     }
 
-    /// No timestamp at or above this one was served, in milliseconds since the Unix epoch.
+    /// Returns an exclusive upper bound on all served timestamps, in milliseconds since the Unix
+    /// epoch.
     pub fn timestamp_bound_ms(&self) -> u64 {
         self.timestamp_bound_ms
     }
@@ -138,43 +144,43 @@ impl State {
         self.clock_lag_ms
     }
 
-    /// Whether the first regions are in.
+    /// Returns whether the first regions have been registered.
     pub fn is_bootstrapped(&self) -> bool {
         self.bootstrapped
     }
 
-    /// The cluster version in force: which encodings may be used.
+    /// Returns the active cluster version, which determines the encodings that may be used.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version
     }
 
-    /// What operators may tune.
+    /// Returns the cluster settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// All stores that ever joined, but those that were forgotten.
+    /// Returns all stores that ever joined, except those that were forgotten.
     pub fn stores(&self) -> &BTreeMap<StoreId, StoreRecord> {
         &self.stores
     }
 
-    /// Stores that are to lead nothing.
+    /// Returns the stores that must not have leaders.
     pub fn evicted(&self) -> &BTreeSet<StoreId> {
         &self.evicted
     }
 
-    /// Whether the store has left for good.
+    /// Returns whether the store has permanently left the cluster.
     pub fn has_left(&self, store: StoreId) -> bool {
         let life = self.stores.get(&store).map(|record| record.life);
         life == Some(StoreLife::Tombstone) || self.forgotten.contains(&store)
     }
 
-    /// Members of the group as they announced themselves, or were announced.
+    /// Returns the registered and invited members of the group.
     pub fn members(&self) -> &BTreeMap<PeerId, MemberRecord> {
         &self.members
     }
 
-    /// Which region holds which key.
+    /// Returns the mapping from keys to regions.
     pub fn routes(&self) -> &Routes {
         &self.routes
     }
@@ -185,26 +191,27 @@ impl State {
             && self.serving().count() <= self.replicas_wanted() as usize
     }
 
-    /// Stores that are to stay.
+    /// Returns the stores that are neither draining nor tombstones.
     fn serving(&self) -> impl Iterator<Item = &StoreRecord> {
         let stores = self.stores.values();
         stores.filter(|store| store.life == StoreLife::Serving)
     }
 
-    /// A region with a peer on the store, if there is any.
+    /// Returns a region with a peer on the store, if there is one.
     pub fn region_on(&self, store: StoreId) -> Option<&Region> {
         let mut regions = self.routes.regions();
         regions.find(|region| region.peer_on(store).is_some())
     }
 
-    /// Voters every region should have: the configured count, or fewer while fewer stores joined.
+    /// Returns the number of voters that every region should have: the configured count, or fewer
+    /// if there are not enough serving stores.
     pub fn replicas_wanted(&self) -> u32 {
         let serving = u32::try_from(self.serving().count()).unwrap_or(u32::MAX);
         self.settings.replica_count.min(serving).max(1)
     }
 
-    /// What has to be replicated before these descriptions of regions can be believed: nothing if
-    /// they are known, a command if they are news, a refusal if they are outdated.
+    /// Returns the command that must be replicated before these region descriptions are accepted.
+    /// Returns `None` if they are already known, and a refusal if they are stale.
     pub fn route_update(&self, regions: &[Region]) -> Result<Option<Command>, Refusal> {
         let mut known = true;
         for region in regions {
@@ -216,8 +223,8 @@ impl State {
         }))
     }
 
-    /// Whether a region as its leader describes it may be split: a region that is known, and no
-    /// outdated description of it.
+    /// Checks that a region may be split: it must be known, and its leader's description must not
+    /// be stale.
     pub fn check_split(&self, region: &Region) -> Result<(), Refusal> {
         if self.routes.region(region.id).is_none() {
             return Err(Refusal::UnknownRegion { region: region.id });
@@ -225,7 +232,7 @@ impl State {
         self.routes.check(region)
     }
 
-    /// Applies one command; what changed is appended to `changes`.
+    /// Applies one command and appends the changed rows to `changes`.
     pub fn apply(&mut self, command: Command, changes: &mut Vec<RowChange>) -> Reply {
         let result = match command {
             Command::Found {
@@ -302,7 +309,9 @@ impl State {
     fn reserve_ids(&mut self, count: u32, changes: &mut Vec<RowChange>) -> Result<Reply, Refusal> {
         if count == 0 || count > IDS_PER_COMMAND_MAX {
             return Err(Refusal::OutOfRange {
-                what: format!("1 to {IDS_PER_COMMAND_MAX} ids can be had at once, not {count}"),
+                what: format!(
+                    "1 to {IDS_PER_COMMAND_MAX} ids can be allocated at once, not {count}"
+                ),
             });
         }
         let first = self.next_id;
@@ -332,8 +341,8 @@ impl State {
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         if self.bootstrapped {
-            // The winner may ask again because the answer was lost; whoever holds exactly these
-            // regions is the winner, also after they have grown.
+            // The winner may retry after a lost response. The store that presents exactly these
+            // regions is the winner, even if they have grown since.
             let same = self
                 .stores
                 .get(&store.id)
@@ -374,8 +383,8 @@ impl State {
         for region in &regions {
             self.routes.check(region)?;
             for peer in &region.peers {
-                // A peer that comes to a store which has left, by an order that was long on its
-                // way, is told and replaced.
+                // A delayed order can add a peer on a store that has left. Accept the report, so
+                // that the peer gets replaced.
                 if !self.stores.contains_key(&peer.store) && !self.has_left(peer.store) {
                     return Err(Refusal::UnknownStore { store: peer.store });
                 }
@@ -401,7 +410,7 @@ impl State {
         Ok(Reply::Routed { removed })
     }
 
-    /// Nobody may bring ids that were never handed out: they would be handed out later (M9).
+    /// Rejects ids that were never allocated, because they would be allocated again later (M9).
     fn check_ids(&self, regions: &[Region]) -> Result<(), Refusal> {
         for region in regions {
             let largest = region
@@ -436,8 +445,8 @@ impl State {
     }
 }
 
-/// The parts of one report may not contradict each other: all are checked against what was known
-/// before.
+/// Checks that the regions of one report do not conflict with each other. The other checks compare
+/// each only with the previous routes.
 fn check_disjoint(regions: &[Region]) -> Result<(), Refusal> {
     for (position, region) in regions.iter().enumerate() {
         let other = regions[..position]
@@ -456,7 +465,8 @@ fn check_disjoint(regions: &[Region]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The first regions tile the key space, each with one voter on the bootstrapping store.
+/// Checks that the first regions cover the key space exactly, each with one voter on the
+/// bootstrapping store.
 fn check_first_regions(store: &StoreRecord, regions: &[Region]) -> Result<(), Refusal> {
     let bad = |what: String| Refusal::BadBootstrap { what };
     if store.life != StoreLife::Serving {
@@ -474,13 +484,13 @@ fn check_first_regions(store: &StoreRecord, regions: &[Region]) -> Result<(), Re
         }
         let [peer] = &region.peers[..] else {
             return Err(bad(format!(
-                "region {} has not exactly one peer",
+                "region {} must have exactly one peer",
                 region.id
             )));
         };
         if peer.store != store.id || peer.role != PeerRole::Voter {
             return Err(bad(format!(
-                "the peer of region {} is no voter on store {}",
+                "the peer of region {} is not a voter on store {}",
                 region.id, store.id
             )));
         }

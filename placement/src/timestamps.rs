@@ -1,59 +1,60 @@
-//! Timestamps: strictly increasing over fail-over, restarts and clock jumps (M9, C5), pure.
+//! The timestamp oracle, without I/O. Timestamps increase strictly across failovers, restarts and
+//! clock jumps (M9, C5).
 //!
-//! A timestamp is physical milliseconds and an 18-bit logical counter. Nothing at or above the
-//! persisted bound is ever served; a new term begins at the bound it finds, so whatever an earlier
-//! leader served lies below. The physical part follows placement's time ([`clock`]), which no wall
-//! clock can make jump. What the caller must add: after a draw and before the reply, check that the
-//! lease of the *same* term still holds, because a paused old leader would otherwise answer small
-//! numbers late.
+//! A timestamp consists of physical milliseconds and an 18-bit logical counter. No timestamp at or
+//! above the persisted bound is ever served. A new term starts at the bound it finds, so its
+//! timestamps exceed those of all earlier leaders. The physical part follows placement's time
+//! ([`clock`]), which does not jump with the wall clock. After allocating and before replying, the
+//! caller must check that the lease of the *same* term is still valid. Otherwise a paused former
+//! leader could return old timestamps late.
 
 pub mod clock;
 
 use tinykv_mutants::{Mutant, planted};
 
-/// Bits of the logical counter.
+/// Width of the logical counter in bits.
 pub const LOGICAL_BITS: u32 = 18;
 
-/// Timestamps one call may draw; one millisecond's worth.
+/// Maximum number of timestamps per call, which is one millisecond's worth.
 pub const BATCH_MAX: u32 = 1 << LOGICAL_BITS;
 
-/// How far ahead of the clock the bound is persisted, in milliseconds. After a fail-over
-/// timestamps run ahead of the clock by at most this much.
+/// The lead of the persisted bound over the clock, in milliseconds. After a failover, timestamps
+/// run ahead of the clock by at most this amount.
 const WINDOW_MS: u64 = 3_000;
 
-/// When less than this is left below the bound a new one is asked for, in milliseconds.
+/// Remaining distance to the bound at which a new bound is requested, in milliseconds.
 const REFILL_MS: u64 = 1_000;
 
 /// One timestamp, or the largest of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timestamp {
-    /// Milliseconds since the Unix epoch, or a little ahead of them.
+    /// Milliseconds since the Unix epoch. May be slightly ahead of the actual time.
     pub physical_ms: u64,
-    /// Counts within the millisecond, below 2^18.
+    /// The counter within the millisecond, below 2^18.
     pub logical: u32,
 }
 
 impl Timestamp {
-    /// The number transactions use.
+    /// Returns the timestamp as the single number that transactions use.
     pub fn version(self) -> u64 {
         (self.physical_ms << LOGICAL_BITS) | u64::from(self.logical)
     }
 }
 
-/// What a draw came to.
+/// The result of a timestamp allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draw {
-    /// The largest of the batch; the others have the same physical part and lie right below.
-    /// Valid only if the lease of `term` still holds now.
+    /// The batch was allocated. Its timestamps are consecutive and have the same physical part.
+    /// They may be served only if the lease of `term` is still valid.
     Drawn {
-        /// The largest.
+        /// The largest timestamp of the batch.
         last: Timestamp,
-        /// Under which leadership.
+        /// The term in which the batch was allocated.
         term: u64,
     },
-    /// A higher bound has to be persisted first; then draw again.
+    /// The caller must persist a higher bound and then retry.
     BoundReached,
-    /// No leadership here, or its first bound is not persisted yet.
+    /// This member is not the leader, or the first bound of its term is not persisted yet.
     NotServing,
 }
 
@@ -63,27 +64,28 @@ pub struct Oracle {
     serving: Option<Serving>,
 }
 
-/// Only while leader, and only once the first bound of the term is applied.
+/// The oracle's state while this member is the leader and the term's first bound is applied.
 #[derive(Clone, Debug)]
 struct Serving {
     /// The Raft term of this leadership.
     term: u64,
-    /// The largest timestamp drawn, or the one before the first.
+    /// The largest allocated timestamp. Initially, the one just before the first.
     last: Timestamp,
-    /// Persisted; timestamps stay below it.
+    /// The persisted bound. All timestamps stay below it.
     bound_ms: u64,
-    /// Whether anybody asked since the bound was raised: nobody, no writes.
+    /// Whether timestamps were requested since the bound was raised. An idle oracle causes no
+    /// writes.
     asked: bool,
 }
 
 impl Oracle {
-    /// The bound to persist when a term begins, given the bound found in the state.
+    /// Returns the bound to persist at the start of a term, given the bound found in the state.
     pub fn first_bound(found_bound_ms: u64, now_ms: u64) -> u64 {
         now_ms.max(found_bound_ms) + WINDOW_MS
     }
 
-    /// Begins to serve: `found_bound_ms` stood in the state before this term raised it to
-    /// `bound_ms`, which is applied.
+    /// Starts serving. `found_bound_ms` is the bound in the state before this term, and `bound_ms`
+    /// is the raised bound, which is already applied.
     pub fn begin(&mut self, term: u64, found_bound_ms: u64, now_ms: u64, bound_ms: u64) {
         let first = match planted(Mutant::TimestampsFromClock) {
             true => now_ms,
@@ -104,12 +106,13 @@ impl Oracle {
         });
     }
 
-    /// Leadership is over: nothing is drawn until the next [`Oracle::begin`].
+    /// Stops serving until the next [`Oracle::begin`], because the leadership has ended.
     pub fn end(&mut self) {
         self.serving = None;
     }
 
-    /// A higher bound is applied. Ignored if the term has ended since it was proposed.
+    /// Records that a higher bound was applied. It is ignored if its term has ended since the
+    /// proposal.
     pub fn raise_bound(&mut self, term: u64, bound_ms: u64) {
         if let Some(serving) = &mut self.serving
             && serving.term == term
@@ -119,8 +122,8 @@ impl Oracle {
         }
     }
 
-    /// The bound to propose, with its term, if the one in force is nearly reached and somebody has
-    /// drawn since it was raised.
+    /// Returns the term and the bound to propose, if the current bound is nearly reached and
+    /// timestamps were requested since it was raised.
     pub fn wanted_bound(&self, now_ms: u64) -> Option<(u64, u64)> {
         let serving = self.serving.as_ref()?;
         let position = now_ms.max(serving.last.physical_ms);
@@ -128,7 +131,7 @@ impl Oracle {
             .then_some((serving.term, position + WINDOW_MS))
     }
 
-    /// Draws `count` timestamps that follow each other (1 to [`BATCH_MAX`]).
+    /// Allocates `count` consecutive timestamps (1 to [`BATCH_MAX`]).
     pub fn draw(&mut self, count: u32, now_ms: u64) -> Draw {
         assert!(
             (1..=BATCH_MAX).contains(&count),
@@ -140,7 +143,7 @@ impl Oracle {
         serving.asked = true;
         let last = serving.last;
         let mut physical_ms = now_ms.max(last.physical_ms);
-        // The first logical number of a millisecond is 1, so that every batch lies above `last`.
+        // The first logical number of a millisecond is 1, so that every batch is above `last`.
         let below = if physical_ms == last.physical_ms {
             last.logical
         } else {

@@ -1,11 +1,11 @@
-//! What the leader of the placement group hears: stores and regions as of their last heartbeats.
+//! The placement leader's view of stores and regions, as of their last heartbeats.
 //!
-//! The view is volatile. A new leader begins with the routes of the replicated state and knows no
-//! leader and no store's health until they are heard; routes are served meanwhile. All times are
-//! the monotonic clock's.
+//! The view is volatile. A new leader starts with the routes of the replicated state. It learns
+//! region leaders and store health only from heartbeats, and serves routes in the meantime. All
+//! times are monotonic.
 //!
-//! A heartbeat never moves a leader back (M8): a lower term than heard before is refused here, an
-//! older epoch by [`Routes::check`](crate::state::Routes::check) before it gets here.
+//! A heartbeat never reverts a region to an older leader (M8). A lower term is rejected here, and
+//! an older epoch is rejected earlier by [`Routes::check`](crate::state::Routes::check).
 
 mod allowance;
 mod flow;
@@ -30,49 +30,50 @@ pub use reach::{Reach, Unreached};
 pub use regions::{Indivisible, RegionReport, RegionStats, RegionView, StaleTerm};
 pub use stores::{SplitThresholds, StoreState, StoreStats, StoreView};
 
-/// For so long a region's operators try other stores before one on which an operator did not get on.
+/// Time for which a region's operators prefer other stores after an operator got stuck on one.
 const AVOIDED_FOR: Duration = Duration::from_secs(10 * 60);
-/// Pairs of a region and a store that are remembered for that; further ones are not.
+/// Maximum number of avoided pairs of region and store. Further pairs are not recorded.
 const AVOIDED_MAX: usize = 10_000;
 
 /// Stores, regions and running operators, as the leader knows them.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// When this leadership began to listen. Silence counts from here for a store not yet heard.
+    /// The start of this leadership. The silence of a store without heartbeats is measured from
+    /// here.
     pub since: Duration,
-    /// Voters every region should have.
+    /// Number of voters that every region should have.
     pub replicas_wanted: u32,
     /// Every store that joined.
     pub stores: BTreeMap<StoreId, StoreView>,
-    /// Stores that are to lead nothing.
+    /// Stores that must not have leaders.
     pub evicted: BTreeSet<StoreId>,
-    /// Which stores cannot reach which.
+    /// The connectivity failures between stores.
     pub reach: Reach,
-    /// Stores on which an operator of a region did not get on, and until when others go first.
-    /// Forgotten with the leadership.
+    /// The stores on which a region's operator got stuck, with the time until which other stores
+    /// are preferred. Dropped when the leadership ends.
     pub avoided: BTreeMap<(GroupId, StoreId), Duration>,
-    /// Every region of the routes.
+    /// All regions in the routes.
     pub regions: BTreeMap<GroupId, RegionView>,
-    /// Operators under way, at most one at work on a region by construction.
+    /// The running operators. By construction, each region has at most one.
     pub operators: Operators,
-    /// Regions that are to be spread evenly, and how many operators that may still come to.
-    /// Forgotten with the leadership.
+    /// The regions being scattered, each with its remaining operator budget. Dropped when the
+    /// leadership ends.
     pub scattering: BTreeMap<GroupId, u32>,
-    /// Regions something was done to by hand. Forgotten with the leadership.
+    /// Regions that were recently changed manually. Dropped when the leadership ends.
     pub left_alone: BTreeMap<GroupId, LeftAlone>,
 }
 
-/// What keeps the rules from a region that something was done to by hand.
+/// The period in which the rules skip a region after a manual change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeftAlone {
-    /// Until when no rule touches it while it is healthy.
+    /// The end of the period. The region is skipped only while it is healthy.
     pub until: Duration,
-    /// A peer was taken from it: what it lacks it lacks on purpose.
+    /// Whether a peer was removed manually, so that the missing replica is intentional.
     pub lacks_on_purpose: bool,
 }
 
 impl ClusterView {
-    /// The view of a leadership that begins now and has heard nobody.
+    /// Creates the view of a leadership that starts at `now` and has received no heartbeats.
     pub fn new(state: &State, now: Duration) -> ClusterView {
         let mut view = ClusterView {
             since: now,
@@ -86,7 +87,7 @@ impl ClusterView {
         view
     }
 
-    /// Takes over stores and the wanted replica count from the replicated state.
+    /// Updates the stores and the replica count from the replicated state.
     pub fn follow_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
         self.evicted.clone_from(state.evicted());
@@ -112,9 +113,9 @@ impl ClusterView {
         }
     }
 
-    /// Takes over the description of a region from the replicated state; `removed` are those it
-    /// took the place of; their operators notice when they are asked next. An older description
-    /// that was overtaken on its way here changes nothing (M8).
+    /// Updates a region's description from the replicated state. `removed` lists the regions that
+    /// it replaced; their operators detect this when they are next advanced. A description that has
+    /// been superseded in the meantime is ignored (M8).
     pub fn follow_region(&mut self, region: &Region, removed: &[GroupId], now: Duration) {
         for id in removed {
             self.regions.remove(id);
@@ -132,7 +133,7 @@ impl ClusterView {
         }
     }
 
-    /// A store's heartbeat. False if the store is unknown.
+    /// Records a store heartbeat. Returns false if the store is unknown.
     pub fn on_store_heartbeat(
         &mut self,
         store: StoreId,
@@ -152,9 +153,9 @@ impl ClusterView {
         }
     }
 
-    /// Which peers the store means: those it had when it reported their regions first. Once such a
-    /// peer is a member no more, the report may still be of it, or of its successor already: then
-    /// the next heartbeat tells.
+    /// Maps a store's damaged regions to the peers that it had when it first reported them. Once
+    /// such a peer is replaced, a report may refer to it or to its successor. The next heartbeat
+    /// resolves that.
     fn damaged_peers(&self, store: StoreId, stats: &StoreStats) -> BTreeMap<GroupId, PeerId> {
         let before = self.stores.get(&store).map(|known| &known.damaged);
         let regions = stats.damaged_regions.iter().map(|id| GroupId(*id));
@@ -167,7 +168,7 @@ impl ClusterView {
         meant.collect()
     }
 
-    /// A region's heartbeat whose description is in the routes by now.
+    /// Records a region heartbeat whose description is already in the routes.
     pub fn on_region_heartbeat(
         &mut self,
         report: RegionReport,
@@ -191,8 +192,9 @@ impl ClusterView {
         Ok(())
     }
 
-    /// The stream of a store ended: whoever it led may have another leader by now, and nobody is
-    /// sent to it on a stale hint (WIRE A2). It reports again on its next stream.
+    /// Forgets the leaders on a store whose stream has ended. Its regions may have new leaders, and
+    /// clients must not be sent to it on a stale hint (WIRE A2). The store reports again on its
+    /// next stream.
     pub fn on_stream_ended(&mut self, store: StoreId) {
         if let Some(known) = self.stores.get_mut(&store) {
             known.on_stream_ended();
@@ -202,7 +204,7 @@ impl ClusterView {
         }
     }
 
-    /// How a store does.
+    /// Returns a store's current state.
     pub fn store_state(&self, store: StoreId, settings: &Settings, now: Duration) -> StoreState {
         match self.stores.get(&store) {
             Some(known) => known.state(settings, now),
@@ -210,7 +212,8 @@ impl ClusterView {
         }
     }
 
-    /// An operator of the region did not get on with the store: others go first for a while.
+    /// Records that an operator of the region got stuck on the store, so that other stores are
+    /// preferred for a while.
     pub fn avoid(&mut self, region: GroupId, store: StoreId, now: Duration) {
         self.avoided.retain(|_, until| *until > now);
         if self.avoided.len() < AVOIDED_MAX {
@@ -218,19 +221,19 @@ impl ClusterView {
         }
     }
 
-    /// Whether other stores go first.
+    /// Returns whether other stores are preferred over this one for the region.
     pub fn is_avoided(&self, region: GroupId, store: StoreId, now: Duration) -> bool {
         let until = self.avoided.get(&(region, store));
         until.is_some_and(|until| *until > now)
     }
 
-    /// Stores whose disk has no room for writes, as far as they told.
+    /// Returns the stores that reported a full disk.
     pub fn stores_out_of_space(&self) -> impl Iterator<Item = &StoreView> {
         let stores = self.stores.values();
         stores.filter(|store| store.stats.is_out_of_space)
     }
 
-    /// Something was done to the region by hand: rules leave it alone for a while.
+    /// Makes the rules skip the region for a while after a manual change.
     pub fn leave_alone(&mut self, region: GroupId, now: Duration) {
         self.left_alone.retain(|_, alone| alone.until > now);
         let alone = LeftAlone {
@@ -240,7 +243,8 @@ impl ClusterView {
         self.left_alone.insert(region, alone);
     }
 
-    /// As [`ClusterView::leave_alone`], and what the region lacks now it lacks on purpose.
+    /// Like [`ClusterView::leave_alone`], and also marks the region's missing replicas as
+    /// intentional.
     pub fn leave_lacking(&mut self, region: GroupId, now: Duration) {
         self.leave_alone(region, now);
         if let Some(alone) = self.left_alone.get_mut(&region) {
@@ -248,9 +252,9 @@ impl ClusterView {
         }
     }
 
-    /// Whether no rule may touch the region now. One with a voter that is not healthy or with any
-    /// damaged peer is never left alone, nor is one that lacks voters that nobody took from it, or
-    /// that is led from a store without space: until that is mended it takes no writes.
+    /// Returns whether the rules must currently skip the region. A region is never skipped if it
+    /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
+    /// led from a full store. Such a region may not accept writes until it is repaired.
     pub fn is_left_alone(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
         let Some(alone) = self.left_alone.get(&region.region.id) else {
             return false;
@@ -267,12 +271,12 @@ impl ClusterView {
             && cluster.first_damaged(region).is_none()
     }
 
-    /// How many regions have a peer on each store, and how many are led from it.
+    /// Returns the number of peers and leaders on each store.
     pub fn counts(&self) -> BTreeMap<StoreId, Counts> {
         self.count(self.regions.values())
     }
 
-    /// As [`ClusterView::counts`], of these regions alone.
+    /// Like [`ClusterView::counts`], but only for these regions.
     pub fn count<'a>(
         &self,
         regions: impl Iterator<Item = &'a RegionView>,
@@ -294,11 +298,11 @@ impl ClusterView {
     }
 }
 
-/// How much a store holds.
+/// The number of peers and leaders on a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Regions with a peer on it.
+    /// Number of regions with a peer on the store.
     pub regions: u32,
-    /// Regions led from it.
+    /// Number of regions whose leader is on the store.
     pub leaders: u32,
 }

@@ -1,4 +1,4 @@
-//! Who founds the group, and what a wrong list says.
+//! Tests of the founding member list and of the errors for invalid lists.
 
 use super::*;
 
@@ -110,9 +110,6 @@ fn others_are_told_an_address_that_they_can_reach() {
     assert_eq!(own(&listed).as_deref(), Ok("h:5"));
     for wrong in ["0.0.0.0:5", "[::]:5"] {
         let sentence = own(&["--advertise-addr", wrong]).expect_err("refused");
-        assert!(
-            sentence.contains("no address that others can reach"),
-            "{sentence}"
-        );
+        assert!(sentence.contains("not reachable by others"), "{sentence}");
     }
 }

@@ -1,4 +1,4 @@
-//! Ids and timestamps as messages.
+//! Converts ids and timestamps into messages.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use tinykv_proto::pdpb;
 
 use crate::timestamps::Timestamp;
 
-/// Ids of `count` new regions with `peers` peers each, in the order they are given out.
+/// Assigns `ids`, in order, to `count` new regions with `peers` peers each.
 pub fn split_ids_to_proto(mut ids: Range<u64>, count: u32, peers: usize) -> Vec<pdpb::SplitId> {
     let mut next = || ids.next().expect("as many ids as are handed on were taken");
     (0..count)
@@ -17,7 +17,7 @@ pub fn split_ids_to_proto(mut ids: Range<u64>, count: u32, peers: usize) -> Vec<
         .collect()
 }
 
-/// A timestamp; `None` if the clock is beyond what the message can say.
+/// Converts a timestamp into a message. Returns `None` if the physical time does not fit.
 pub fn timestamp_to_proto(timestamp: Timestamp) -> Option<pdpb::Timestamp> {
     Some(pdpb::Timestamp {
         physical: i64::try_from(timestamp.physical_ms).ok()?,

@@ -1,4 +1,4 @@
-//! Operators that people ask for.
+//! Converts requests for manual operators.
 
 use tinykv_proto::placement::add_operator_request as wished;
 use tinykv_raft::GroupId;
@@ -6,11 +6,11 @@ use tinykv_replica::StoreId;
 
 use crate::schedule::Manual;
 
-/// An operator as it was asked for.
+/// Parses a request for a manual operator.
 pub fn manual_from_proto(action: wished::Action) -> Manual {
     match action {
         wished::Action::Split(split) => Manual::Split {
-            // Copied: what is kept may not pin the buffer of a whole request.
+            // Copied, so that the stored keys do not pin the buffer of the whole request.
             keys: split
                 .keys
                 .iter()

@@ -1,4 +1,4 @@
-//! Removed peers, as stores and placement tell each other of them.
+//! Converts the messages that stores and placement exchange about removed peers.
 
 use tinykv_proto::pdpb;
 use tinykv_raft::{GroupId, PeerId};
@@ -6,10 +6,10 @@ use tinykv_replica::Presence;
 
 use crate::coordinator::Remains;
 
-/// Tombstones of one heartbeat that are looked at; stores tell of fewer.
+/// Maximum number of tombstones processed per heartbeat. Stores send fewer than this.
 const TOMBSTONES_MAX: usize = 1_024;
 
-/// What a store tells of removed peers.
+/// Extracts a store's report on removed peers from its heartbeat.
 pub fn remains_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> Remains {
     let told = heartbeat.tombstones.iter().take(TOMBSTONES_MAX);
     Remains {
@@ -20,7 +20,7 @@ pub fn remains_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> Remains {
     }
 }
 
-/// Tombstones that may go.
+/// Converts the list of tombstones that a store may delete.
 pub fn removed_to_proto(removed: &[(GroupId, PeerId)]) -> Vec<pdpb::RemovedPeer> {
     let removed = removed.iter().map(|(group, peer)| pdpb::RemovedPeer {
         region_id: group.0,

@@ -1,9 +1,9 @@
-//! Stores that leave: how fast, and when they are gone.
+//! Tracks the pace and the completion of store drains.
 //!
-//! A leader of placement counts from when it first saw that a store leaves; the pace since then
-//! says how long the rest will take. A store is gone once nothing has been on it for
-//! [`EMPTY_FOR`]: a peer that was removed a moment ago may be needed until those who stay know
-//! that its removal is committed, so its store is not sent away at once.
+//! The placement leader measures from the time it first sees a store draining, and estimates the
+//! remaining time from the pace since then. A drain is complete once the store has been empty for
+//! [`EMPTY_FOR`]. The delay exists because a removed peer may still be needed until the remaining
+//! peers learn that its removal is committed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,37 +14,37 @@ use crate::schedule::Step;
 use crate::state::{State, StoreLife};
 use crate::view::ClusterView;
 
-/// For so long nothing has been on a store before it is gone.
+/// Time for which a store must be empty before its drain is complete.
 const EMPTY_FOR: Duration = Duration::from_secs(10);
 
-/// Stores that leave.
+/// The stores that are being drained.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Drains {
     stores: BTreeMap<StoreId, Drain>,
 }
 
-/// One that leaves.
+/// The progress of one store's drain.
 #[derive(Clone, Copy, Debug)]
 struct Drain {
-    /// When this leader first saw it.
+    /// The time at which this leader first saw the drain.
     began_at: Duration,
-    /// Peers on it then.
+    /// Number of peers on the store at `began_at`.
     regions: u32,
-    /// Since when nothing is on it.
+    /// The time since which the store has been empty.
     empty_since: Option<Duration>,
 }
 
-/// How fast a store is emptied.
+/// The pace of a store's drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// Peers that left it since this leader began to count.
+    /// Number of peers moved off the store since this leader started measuring.
     pub moved: u32,
-    /// How long the rest takes at that pace.
+    /// Estimated time to completion at that pace.
     pub remaining: Option<Duration>,
 }
 
 impl Drains {
-    /// Looks at all stores again; returns those that are gone by now.
+    /// Updates all drains and returns the stores whose drain is complete.
     pub(super) fn look(
         &mut self,
         state: &State,
@@ -76,7 +76,7 @@ impl Drains {
         gone
     }
 
-    /// How fast the store is emptied, with `regions` peers on it now.
+    /// Returns the pace of the drain of a store that currently has `regions` peers.
     pub(super) fn pace(&self, store: StoreId, regions: u32, now: Duration) -> Pace {
         let Some(drain) = self.stores.get(&store) else {
             return Pace::default();
@@ -90,7 +90,7 @@ impl Drains {
     }
 }
 
-/// Whether an operator still adds a peer there.
+/// Returns whether a running operator has yet to add a peer on the store.
 fn is_target(view: &ClusterView, store: StoreId) -> bool {
     let mut steps = view
         .operators

@@ -1,4 +1,4 @@
-//! Operators as they are found again: those under way and, for a while, those that ended.
+//! Lookup of running operators, and a bounded history of ended ones.
 
 use std::collections::VecDeque;
 
@@ -7,55 +7,55 @@ use tinykv_raft::GroupId;
 
 use crate::schedule::{Ended, Operator, Rule};
 
-/// Ended operators that are remembered. Of too many the oldest goes, rather one that nobody asked
-/// for by hand.
+/// Maximum number of ended operators in the history. At the limit the oldest automatic operator is
+/// evicted, or the oldest manual one if all are manual.
 pub(super) const ENDED_MAX: usize = 1_000;
 
-/// Which operator is meant.
+/// Selects an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
-    /// The one with this id.
+    /// The operator with this id.
     Operator(u64),
-    /// The one at work on this region.
+    /// The operator running on this region.
     Region(GroupId),
 }
 
-/// Why there is nothing to cancel. `Display` is one sentence.
+/// The reason why an operator cannot be cancelled. `Display` gives one sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CancelRefusal {
-    /// It is over.
+    /// The operator has already ended.
     #[error("operator {id} has ended already: list the operators to see how")]
     Ended {
-        /// Its id.
+        /// The operator's id.
         id: u64,
     },
-    /// There is none with this id.
+    /// No operator has this id.
     #[error(
         "operator {id} is not known: operators are forgotten some time after they ended, and when \
          another member begins to lead placement"
     )]
     UnknownOperator {
-        /// The id asked for.
+        /// The requested id.
         id: u64,
     },
-    /// Nothing is under way there.
+    /// No operator is running on the region.
     #[error("no operator is at work on region {region}")]
     Idle {
-        /// The region asked for.
+        /// The requested region.
         region: GroupId,
     },
 }
 
-/// An operator that is known.
+/// The result of an operator lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// Under way.
+    /// The operator is running.
     Running(&'a Operator),
-    /// Over.
+    /// The operator has ended.
     Ended(&'a Ended),
 }
 
-/// The operators that ended last, newest at the back; bounded.
+/// A bounded queue of the most recently ended operators, newest at the back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     ended: VecDeque<Ended>,
@@ -79,7 +79,7 @@ impl History {
         self.ended.iter().find(|ended| ended.operator.id == id)
     }
 
-    /// Why an operator that is not under way cannot be cancelled.
+    /// Returns the error for a request to cancel an operator that is not running.
     pub(super) fn refuse(&self, which: Which) -> CancelRefusal {
         match which {
             Which::Region(region) => CancelRefusal::Idle { region },

@@ -1,4 +1,5 @@
-//! Changes that were wanted and not begun: commands of operators, and repairs that no store can take.
+//! A log of changes that could not start: rejected administrator commands, and repairs that no
+//! store can accept.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use super::Coordinator;
 use crate::schedule::{Cluster, Reason, Rule, Scores, blocked};
 use crate::state::Settings;
 
-/// Refusals that are remembered; the oldest goes.
+/// Maximum number of refusals kept. The oldest is evicted at the limit.
 const REFUSALS_MAX: usize = 256;
 
-/// Blocked repairs of one look. `explain region` works out any other when it is asked.
+/// Maximum number of blocked repairs recorded per check. `explain region` computes the others on
+/// demand.
 const BLOCKED_MAX: usize = 32;
 
 #[derive(Clone, Debug)]
@@ -27,12 +29,12 @@ pub(crate) struct Refused {
 }
 
 impl Coordinator {
-    /// Oldest first.
+    /// Returns the recorded refusals, oldest first.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = &Refused> {
         self.refusals.iter()
     }
 
-    /// Remembers that an operator's command about a region or some stores was refused.
+    /// Records that an administrator's command for a region or for stores was rejected.
     pub(crate) fn refuse(
         &mut self,
         kind: &'static str,
@@ -55,7 +57,7 @@ impl Coordinator {
         });
     }
 
-    /// Remembers the repairs that are blocked, each once for as long as its reasons stay the same.
+    /// Records the blocked repairs. A repair is recorded again only when its reasons change.
     pub(crate) fn note_blocked(&mut self, settings: &Settings, at: Duration) {
         let found: Vec<_> = blocked(
             Cluster::new(&self.view, settings, at),

@@ -1,4 +1,4 @@
-//! Regions that are to be scattered: who asked for that, and until when.
+//! Tracks the regions that are being scattered, from the request until completion.
 
 use std::time::Duration;
 
@@ -8,23 +8,23 @@ use super::Coordinator;
 use crate::schedule::{Cluster, Decision, ManualRefusal, Operator, Rule, SCATTERS_MAX};
 use crate::state::Settings;
 
-/// Sentences about what is waited for, at most.
+/// Maximum number of messages in `blocked_by`.
 const BLOCKED_MAX: usize = 5;
 
-/// How far the regions of a request are.
+/// The progress of a scatter request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scattering {
-    /// Regions that may still be moved.
+    /// Number of regions that may still be moved.
     pub left: u32,
-    /// Of them, those that something is being done to.
+    /// Number of those regions that have a scatter operator running.
     pub moving: u32,
-    /// What is waited for, a sentence each; the first few.
+    /// The first few reasons for waiting, one sentence each.
     pub blocked_by: Vec<String>,
 }
 
 impl Coordinator {
-    /// These regions, or all, are to be spread evenly. What was done to them by hand before does
-    /// not hold that up. Nothing is begun if one of them is not known.
+    /// Marks these regions, or all regions, to be spread evenly. Earlier manual changes to them do
+    /// not delay scattering. Fails without marking any region if one of them is unknown.
     pub fn scatter(&mut self, ids: Option<&[GroupId]>) -> Result<(), ManualRefusal> {
         let unknown = |region: &&GroupId| !self.view.regions.contains_key(region);
         if let Some(region) = ids.and_then(|ids| ids.iter().find(unknown)) {
@@ -38,7 +38,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// How far these regions are, or all.
+    /// Returns the scatter progress of these regions, or of all regions.
     pub fn scattering(
         &self,
         ids: Option<&[GroupId]>,
@@ -57,8 +57,7 @@ impl Coordinator {
             let known = self.view.regions.get(&id);
             let waits = operator.is_none() && known.is_some_and(|known| !cluster.is_settled(known));
             if waits && found.blocked_by.len() < BLOCKED_MAX {
-                let sentence =
-                    format!("region {id} has not all its voters, healthy and with a known leader");
+                let sentence = format!("region {id} lacks a healthy voter or a known leader");
                 found.blocked_by.push(sentence);
             }
         }
@@ -72,7 +71,7 @@ impl Coordinator {
         }
     }
 
-    /// An operator of a region ended.
+    /// Counts an ended scatter operator against its region's budget.
     pub(super) fn note_scattered(&mut self, operator: &Operator) {
         if is_scatter(operator)
             && let Some(left) = self.view.scattering.get_mut(&operator.region)
@@ -81,8 +80,9 @@ impl Coordinator {
         }
     }
 
-    /// Lets go of the regions that nothing more is to be done to, once the set has come to rest
-    /// as a whole; of those that had their share of operators, or are gone, at once.
+    /// Stops scattering the settled regions once no scatter operator is planned or running for the
+    /// whole set. Regions that have used up their operator budget or have disappeared are dropped
+    /// immediately.
     pub(super) fn end_scattering(
         &mut self,
         planned: &[Decision],

@@ -92,7 +92,7 @@ impl World {
         region.expect("it is known").clone()
     }
 
-    /// What the owner does with a heartbeat.
+    /// Handles a heartbeat the way the coordinator's owner does.
     fn hear(&mut self, region: &Region, store: u64, term: u64) -> Result<Heard, String> {
         let leader = region.peer_on(StoreId(store)).expect("a peer leads");
         let update = self.state.route_update(std::slice::from_ref(region));
@@ -126,7 +126,7 @@ impl World {
             .admit_manual(GroupId(1_003), request, ids, &settings, self.now)
     }
 
-    /// How an operator stands: `running`, or its outcome.
+    /// Returns an operator's status: `running`, or its outcome.
     fn outcome(&self, id: u64) -> String {
         match self.coordinator.find(id) {
             None => "unknown".into(),

@@ -1,15 +1,16 @@
-//! When nothing can ask for a removed peer any more, so that its tombstone may go.
+//! Decides when the tombstone of a removed peer can safely be deleted.
 //!
-//! A store keeps a tombstone of each peer that was removed from it, because a peer elsewhere that does not
-//! know of the removal may still call it into life: a member that lags, a removed peer that was never told,
-//! a child that a lagging parent has yet to split off. So no tombstone goes before none of these exists
-//! anywhere. That shows when every store holds exactly the peers that the routes name, each at the epoch of
-//! its route ([`Presence`]): whatever is behind, or too many, makes a difference. Each store has to agree
-//! twice, and for [`REST`] nothing may have changed, longer than a message is under way.
+//! A store keeps a tombstone for each peer removed from it, because a peer that is unaware of the
+//! removal could recreate it. Such a peer can be a lagging member, a removed peer that was never
+//! notified, or a child that a lagging parent has yet to split off. A tombstone is therefore
+//! deleted only when no such peer exists anywhere. That is the case when every store holds exactly
+//! the peers listed in the routes, each at the epoch of its route ([`Presence`]); any lagging or
+//! surplus peer causes a mismatch. Each store must match twice, and nothing may change for
+//! [`REST`], which is longer than a message stays in flight.
 //!
-//! One store that is silent keeps all tombstones: what it holds is not known. Once it has left the cluster
-//! for good it is not waited for, because nothing it says is heard. A cluster that is never at rest for
-//! [`REST`] keeps its tombstones until it is.
+//! A single silent store blocks the deletion of all tombstones, because its peers are unknown. A
+//! store that has permanently left the cluster does not, because its messages are ignored. A
+//! cluster keeps its tombstones until it has been free of changes for [`REST`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,47 +22,47 @@ use tinykv_replica::{Presence, StoreId};
 use crate::state::StoreLife;
 use crate::view::ClusterView;
 
-/// For so long no region may have changed.
+/// Time without region changes that is required before tombstones are deleted.
 const REST: Duration = Duration::from_secs(5);
-/// After a change it is worked out anew what stores should hold, but not before this has passed.
+/// Minimum delay after a change before the stores' expected peers are recomputed.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Stores are asked what they hold for so long after one of them told of a tombstone.
+/// Time for which stores are asked to report their peers after any store has reported a tombstone.
 const ASKED_FOR: Duration = Duration::from_secs(60);
-/// How often each store has to agree.
+/// Number of matching reports required from each store.
 const AGREEMENTS: u32 = 2;
 
-/// What a store tells of removed peers and of those that live there.
+/// A store's report on its removed and live peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remains {
-    /// Some of the peers of which it keeps tombstones.
+    /// A subset of the peers for which the store keeps tombstones.
     pub tombstones: Vec<(GroupId, PeerId)>,
-    /// What lives there, if it was asked.
+    /// A summary of the store's live peers, if placement requested it.
     pub presence: Option<Presence>,
 }
 
-/// What it is answered.
+/// The response to a store's report on removed peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Of the tombstones told of, those that may go.
+    /// The reported tombstones that the store may delete.
     pub forgotten: Vec<(GroupId, PeerId)>,
-    /// Whether it is to tell what lives there.
+    /// Whether the store should report its live peers.
     pub wants_presence: bool,
 }
 
-/// See the module.
+/// The state of tombstone collection. See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tombstones {
-    /// When a store told of one last.
+    /// The last time a store reported a tombstone.
     told_at: Option<Duration>,
-    /// When a region, or who the stores are, changed last.
+    /// The last time a region or the set of stores changed.
     disturbed_at: Option<Duration>,
-    /// What the stores should hold, unless that has changed.
+    /// The expected peers of each store. Cleared on every change.
     census: Option<Census>,
 }
 
 #[derive(Clone, Debug)]
 struct Census {
-    /// Since when nothing is known to contradict it.
+    /// The time of the last mismatch, or of the census's creation.
     since: Duration,
     stores: BTreeMap<StoreId, Expected>,
 }
@@ -69,7 +70,7 @@ struct Census {
 #[derive(Clone, Copy, Debug, Default)]
 struct Expected {
     presence: Presence,
-    /// How often the store agreed.
+    /// Number of matching reports from the store.
     agreements: u32,
 }
 
@@ -90,7 +91,7 @@ impl Census {
         Census { since: now, stores }
     }
 
-    /// A store told what it holds.
+    /// Compares a store's reported peers with the expected ones. A mismatch resets all agreements.
     fn compare(&mut self, store: StoreId, found: Presence, now: Duration) {
         match self.stores.get_mut(&store) {
             Some(expected) if expected.presence == found => expected.agreements += 1,
@@ -110,13 +111,13 @@ impl Census {
 }
 
 impl Tombstones {
-    /// A region changed, or a store came or left.
+    /// Discards the census after a region changed or a store joined or left.
     pub(super) fn disturb(&mut self, now: Duration) {
         self.disturbed_at = Some(now);
         self.census = None;
     }
 
-    /// A store's heartbeat.
+    /// Handles a store's report and returns the tombstones that it may delete.
     pub(super) fn hear(
         &mut self,
         store: StoreId,

@@ -35,7 +35,8 @@ fn a_circle_over_two_stores_is_told_where_the_youngest_waits() {
     assert!(waits.on_report(A, old.clone(), false, ms(0)).is_empty());
     assert!(waits.on_report(B, young.clone(), false, ms(50)).is_empty());
     assert!(waits.on_report(A, old.clone(), true, ms(100)).is_empty());
-    // The wait at A was first told at 0 and the one at B at 50: the moment is 50, but A has not told since.
+    // The wait at A was first reported at 0 and the one at B at 50. The common moment is 50, but A
+    // has not reported since.
     assert!(waits.on_report(B, young.clone(), true, ms(150)).is_empty());
     assert!(waits.on_report(A, old, true, ms(200)).is_empty());
     let found = waits.on_report(B, young, true, ms(250));
@@ -105,7 +106,8 @@ proptest! {
                 let was_there = past.iter().any(|there| circle.iter().all(|wait| had(there, wait)));
                 prop_assert!(was_there, "{circle:?}");
             }
-            // Until each store has made and delivered a new report, a deadlock that has just ended is still told.
+            // A deadlock that has just ended can still be reported until each store has delivered a
+            // new report.
 if step >= changes_end + 6 {
                 found_at_last += circles.len();
             }

@@ -1,4 +1,4 @@
-//! What is remembered survives, and what cannot be read is refused.
+//! Tests that the known members survive a restart and that an unreadable file is rejected.
 
 use tinykv_env::OsEnv;
 

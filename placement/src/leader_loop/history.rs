@@ -1,4 +1,5 @@
-//! The history of transactional keys is let go when it is older than they are kept, and nobody reads it.
+//! Advances the GC safe point past versions of transactional keys that are older than the retention
+//! period and have no readers.
 
 use std::time::Duration;
 
@@ -7,14 +8,15 @@ use crate::leadership::Leadership;
 use crate::state::{Command, HISTORY_FROM, Settings};
 use crate::timestamps::Timestamp;
 
-/// How often the safe point is raised while a transactional key can be read as it was.
+/// Number of times the safe point is raised per retention period.
 const COLLECTIONS_PER_LIFE: u32 = 2;
 
-/// Readers hold the history for so long by reading it. Later they need a hold of their own.
+/// Maximum time for which an active reader holds back the safe point. Longer reads need an explicit
+/// hold.
 const READERS_HOLD_MS_MAX: u64 = 24 * 3_600_000;
 
 impl LeaderLoop {
-    /// Raises the safe point if it is time.
+    /// Raises the safe point if a collection is due.
     pub(super) async fn collect(
         &self,
         leadership: &Leadership,
@@ -30,8 +32,8 @@ impl LeaderLoop {
         if !leadership.collects(interval, now) {
             return;
         }
-        // A timestamp and no clock: whatever is drawn later lies above the safe point, also after the clock
-        // was set back.
+        // Use a timestamp instead of the clock, so that all later timestamps are above the safe
+        // point even if the clock is set back.
         let raised = async {
             let drawn = self.draw_timestamps(leadership, 1).await?;
             let oldest = drawn.physical_ms.saturating_sub(settings.gc_life_ms);

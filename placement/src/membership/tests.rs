@@ -202,7 +202,7 @@ fn a_member_is_needed_while_too_few_of_the_others_answer() {
     assert_eq!(unknown, None);
 }
 
-/// What is written is what is found again.
+/// Restoring the written rows yields the same members.
 #[test]
 fn invited_and_removed_members_survive_a_restart() {
     let (mut state, _) = founded();

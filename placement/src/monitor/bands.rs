@@ -1,4 +1,5 @@
-//! One column of the heat map: the regions with traffic, joined into a bounded number of bands.
+//! Builds one column of the heat map by grouping the regions with traffic into a bounded number of
+//! bands.
 
 use std::fmt::Write;
 
@@ -13,16 +14,16 @@ use crate::view::ClusterView;
 
 pub(super) const BANDS_MAX: usize = 48;
 
-/// Bytes of a bound that are kept.
+/// Maximum stored length of a band's start or end key, in bytes.
 const KEY_BYTES_MAX: usize = 64;
 
-/// Neighbouring regions. Keys are in hexadecimal.
+/// A range of adjacent regions. Keys are in hexadecimal.
 #[derive(Debug, Serialize)]
 pub(super) struct Band {
     start: String,
     end: String,
     regions: usize,
-    /// Keys a second.
+    /// Keys per second.
     reads: f32,
     pub(super) writes: f32,
     /// The busiest of the regions, the store that served it, and its clients.
@@ -47,7 +48,7 @@ pub(super) fn of(view: &ClusterView, answers: &[(StoreId, SampleResponse)]) -> V
         }
     }
     busy.sort_by_key(|it| it.0);
-    // By position among all regions, so that bands keep their bounds from column to column.
+    // Group by position among all regions, so that a band's bounds are stable across columns.
     let width = if busy.len() > BANDS_MAX {
         all.len().div_ceil(BANDS_MAX)
     } else {

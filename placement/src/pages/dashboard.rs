@@ -44,12 +44,12 @@ const FILES: [(&str, &str, &str); 5] = [
     ),
 ];
 
-/// The page runs no code but its own files, whatever a key contains.
+/// Allows the page to run only its own scripts, regardless of the contents of displayed keys.
 const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Open pages on one member.
+/// Maximum number of open dashboard pages per member.
 const PAGES_MAX: usize = 32;
 
 pub(super) fn router(leader: ToLeader) -> Router {
@@ -104,10 +104,10 @@ fn events(leader: ToLeader, places: Arc<Semaphore>, query: Option<String>) -> Re
     Sse::new(events.take_until(async move { stop.requested().await })).into_response()
 }
 
-/// An open page.
+/// The state of one open dashboard page.
 struct Page {
     leader: ToLeader,
-    /// The member that answered last, if it is not this one.
+    /// The connection to the member that responded last, unless that was this member.
     other: Option<Channel>,
     after_ms: u64,
     pause: Duration,

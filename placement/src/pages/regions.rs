@@ -1,4 +1,4 @@
-//! `/pd/api/v1/regions`, of which PD's tools read at least the integer `count`.
+//! The `/pd/api/v1/regions` endpoint. PD's tools need at least its integer field `count`.
 
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -28,16 +28,16 @@ use crate::machine::Machine;
 use crate::readiness::Knowledge;
 use crate::state::Reply;
 
-/// A member that is alive accepts a connection within this.
+/// Timeout for connecting to another member.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(300);
 
-/// What a member's process runs on.
+/// The platform of a member that runs as a real process.
 pub(crate) struct NodePlatform {
     node: NodeHandle<Machine>,
     env: Arc<dyn Env>,
     record: Arc<IdentityRecord>,
     credentials: Credentials,
-    /// Connections to the other members and where they lead, made when they are first needed.
+    /// Lazily created connections to the other members, with their URLs.
     channels: Mutex<BTreeMap<PeerId, (String, Channel)>>,
 }
 

@@ -1,9 +1,9 @@
-//! Leader balance by count: no store leads many more regions than another.
+//! Balances the number of leaders across stores.
 //!
 //! Leaders move one at a time from the store with the most to a store with the fewest, and only
-//! while the difference is above `leader_difference_max` (hysteresis), between stores that have
-//! been heard without a gap for `leader_settle`, for regions that have their replicas, whose
-//! leader is not new either, that are not hot, and whose peer there is caught up.
+//! while the difference exceeds `leader_difference_max` (hysteresis). Both stores must have sent
+//! heartbeats without a gap for `leader_settle`. The region must have all its replicas, must not be
+//! hot or have a new leader, and must have a caught-up peer on the target store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use super::scales::{Scales, Weighed, gather};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
-/// Plans transfers; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` leader transfers, skipping the regions in `planned`.
 pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let mut balancer = Balancer::new(cluster, planned);
     let max = cluster.settings.transfers_max as usize;
@@ -26,11 +26,11 @@ pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
 
 struct Balancer<'a> {
     cluster: Cluster<'a>,
-    /// Leaders per store.
+    /// Number of leaders per store.
     scales: Scales,
-    /// Regions that something is being done to.
+    /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
-    /// Regions led from each store that could be led from elsewhere, gathered once.
+    /// The regions whose leader may be transferred, by the leader's store. Computed once.
     settled: BTreeMap<StoreId, Vec<&'a RegionView>>,
     heat: Heat,
 }
@@ -49,7 +49,7 @@ impl<'a> Balancer<'a> {
         balancer
     }
 
-    /// Looks at every region once, if there is anything to make even.
+    /// Collects the candidate regions in one pass, if any stores are imbalanced.
     fn sort_out(&mut self) {
         if self.pairs().is_empty() {
             return;
@@ -61,7 +61,7 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    /// The next transfer that makes things more even, if any.
+    /// Returns the next transfer that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
         let (from, to, region) = self.pairs().into_iter().find_map(|(from, to)| {
             let mut settled = self.settled.get(&from.0)?.iter();

@@ -1,12 +1,15 @@
-//! Region balance by count: no store holds peers of many more regions than another.
+//! Balances the number of peers across stores.
 //!
-//! Peers move one at a time from the store with the most to a store with the fewest, and only
-//! while the difference is above a tolerance: two, or a twentieth of what a store holds on
-//! average. A move changes the difference by two, so that it never goes back (hysteresis). Only
-//! between stores that were heard without a gap for `leader_settle`; only of regions that have
-//! exactly what they want, all of it healthy (so a move never makes the voters fewer that M10
-//! counts on) and that are not hot; never closer to the other replicas than it was; and only while
-//! nothing is being repaired anywhere: what is missing goes first.
+//! Peers move one at a time from the store with the most to a store with the fewest, and only while
+//! the difference exceeds a tolerance: two, or a twentieth of the average per store. A move changes
+//! the difference by two, so it is never reversed (hysteresis). A move also requires that:
+//!
+//! - both stores have sent heartbeats without a gap for `leader_settle`;
+//! - the region has exactly its configured replicas, all healthy, so that the move never reduces
+//!   the voters that M10 relies on;
+//! - the region is not hot;
+//! - the peer does not end up closer to the other replicas;
+//! - no repair is in progress anywhere, because repairs take priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +24,14 @@ use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
-/// The difference of region counts between two stores that is left alone, at least.
+/// Minimum tolerated difference between the region counts of two stores.
 const DIFFERENCE_MAX: u32 = 2;
-/// And at least this share of what a store holds on average.
+/// The tolerance is also at least the average region count divided by this.
 const DIFFERENCE_SHARE: u32 = 20;
-/// Moves for balance at once in the whole cluster.
+/// Maximum number of concurrent balancing moves in the cluster.
 const MOVES_MAX: usize = 4;
 
-/// Plans moves; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` moves, skipping the regions in `planned`.
 pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let repairs = planned.iter().map(|decision| decision.reason.rule);
     let under_way = cluster
@@ -47,16 +50,16 @@ pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
 
 struct Balancer<'a> {
     cluster: Cluster<'a>,
-    /// Regions per store.
+    /// Number of regions per store.
     scales: Scales,
-    /// Peers on their way to each store.
+    /// The peers being added to each store.
     additions: Additions<'a>,
     locations: Locations<'a>,
-    /// Regions that something is being done to.
+    /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
-    /// What could leave each store, gathered once: rather followers, then by id.
+    /// The movable peers of each store, followers first and then by region id. Computed once.
     movable: BTreeMap<StoreId, Vec<(&'a RegionView, Peer)>>,
-    /// The difference that is left alone.
+    /// The tolerated difference between two stores.
     tolerance: u32,
 }
 
@@ -82,7 +85,7 @@ impl<'a> Balancer<'a> {
         balancer
     }
 
-    /// Looks at every region once, if there is anything to make even.
+    /// Collects the candidate peers in one pass, if any stores are imbalanced.
     fn sort_out(&mut self) {
         if self.scales.pairs(self.tolerance).is_empty() {
             return;
@@ -103,7 +106,7 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    /// The next move that makes things more even, if any.
+    /// Returns the next move that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
         let pairs = self.scales.pairs(self.tolerance).into_iter();
         let mut open = pairs.filter(|(_, to)| !self.is_full(to.0));
@@ -121,7 +124,7 @@ impl<'a> Balancer<'a> {
         self.additions.are_enough(store)
     }
 
-    /// The region to move: rather one that is not led from the donor, then the smallest id.
+    /// Chooses the region to move. Prefers one that `from` does not lead, then the smallest id.
     fn choose(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
         let mut movable = self.movable.get(&from)?.iter();
         let fits = |(region, peer): &&(&RegionView, Peer)| {
@@ -133,7 +136,7 @@ impl<'a> Balancer<'a> {
         movable.find(fits).copied()
     }
 
-    /// Whether the region has exactly what it wants, and nobody is at work on it.
+    /// Returns whether the region is settled and has no operator or planned decision.
     fn fits(&self, region: &RegionView) -> bool {
         !self.busy.contains(&region.region.id) && self.cluster.is_settled(region)
     }

@@ -1,4 +1,4 @@
-//! What every rule judges by.
+//! The input shared by all scheduling rules.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tinykv_replica::StoreId;
 use crate::state::Settings;
 use crate::view::{ClusterView, RegionView, StoreState};
 
-/// The cluster at a moment, as it is known, and the settings in force.
+/// The view of the cluster at one point in time, with the current settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cluster<'a> {
     pub(super) view: &'a ClusterView,
@@ -25,7 +25,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// What is known of a store.
+    /// Returns a store's current state.
     pub(super) fn state(self, store: StoreId) -> StoreState {
         self.view.store_state(store, self.settings, self.now)
     }

@@ -1,4 +1,4 @@
-//! How far a store is with leaving, and what keeps its peers there.
+//! Reports the progress of a store's drain and the obstacles to it.
 
 use std::time::Duration;
 
@@ -10,23 +10,23 @@ use super::{Action, replicas};
 use crate::state::Settings;
 use crate::view::{ClusterView, RegionView, StoreState};
 
-/// Sentences about what blocks a drain, at most.
+/// Maximum number of messages about obstacles to a drain.
 const BLOCKED_MAX: usize = 5;
 
-/// What is left on a store.
+/// The peers and leaders left on a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remaining {
-    /// Peers on it.
+    /// Number of peers on the store.
     pub regions: u32,
-    /// Regions led from it.
+    /// Number of leaders on the store.
     pub leaders: u32,
-    /// Of the peers on it, those that are being moved away.
+    /// Number of peers that are being moved off the store.
     pub moving: u32,
-    /// What keeps others from moving, a sentence each; the first few.
+    /// The first few reasons why other peers cannot move, one sentence each.
     pub blocked_by: Vec<String>,
 }
 
-/// Looks at everything that is on the store. Pure: equal arguments, equal answer.
+/// Returns the peers and leaders left on a store. The result depends only on the arguments.
 pub fn remaining(
     view: &ClusterView,
     settings: &Settings,
@@ -59,14 +59,15 @@ pub fn remaining(
     }
 }
 
-/// Whether it is waited for the store itself.
+/// Returns a message if the drain is waiting for the store's first heartbeat.
 fn silence(cluster: Cluster<'_>, store: StoreId) -> Option<String> {
     let state = cluster.state(store);
     (state == StoreState::Joined)
         .then(|| format!("store {store} has not been heard yet: its peers stay for a few seconds"))
 }
 
-/// Why nothing is planned for a region with a peer that should go, if nothing is.
+/// Returns the reason why no move is planned for a region with a peer on a draining store, if it is
+/// blocked.
 fn block(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
     let region = known.region.id;
     if known.leader.is_none() {
@@ -77,7 +78,7 @@ fn block(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
             "region {region} is left alone for a minute after something was asked for by hand"
         ));
     }
-    // A leader that is new has not told yet who is caught up.
+    // A new leader has not reported yet which peers are caught up.
     if cluster.now.saturating_sub(known.leader_since) < cluster.settings.leader_settle() {
         return None;
     }

@@ -1,10 +1,10 @@
-//! Leaders leave the stores that are to lead nothing: before maintenance, or while a machine is
-//! slow. They also leave a store whose disk is stalled or has no room for writes, because its regions can take
-//! none. They stay if the other stores are in the same state.
+//! Moves leaders off evicted stores, for example before maintenance or while a machine is slow. It
+//! also moves them off a store whose disk is stalled or full, because its regions cannot accept
+//! writes. Leaders stay if the other stores are in the same state.
 //!
-//! Each region led from such a store gets another leader: the voter that is caught up, on the store
-//! that leads the fewest regions. Whoever wins an election there later hands over again. Peers stay
-//! where they are.
+//! Each region led from such a store gets a new leader: the caught-up voter on the store with the
+//! fewest leaders. A peer that later wins an election on such a store transfers leadership again.
+//! Peers do not move.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use super::{Action, Decision};
 use crate::state::Settings;
 use crate::view::{ClusterView, RegionView};
 
-/// Sentences about what blocks it, at most.
+/// Maximum number of messages about obstacles to an eviction.
 const BLOCKED_MAX: usize = 5;
 
-/// Plans transfers; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` leader transfers, skipping the regions in `planned`.
 pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let mut stores = cluster.view.stores.keys();
     if !stores.any(|store| must_lead_nothing(cluster.view, *store)) {
@@ -46,7 +46,7 @@ fn must_lead_nothing(view: &ClusterView, store: StoreId) -> bool {
     view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
 }
 
-/// What keeps regions led from the store, a sentence each; the first few.
+/// Returns the first few reasons why leaders cannot leave the store, one sentence each.
 pub fn eviction_blocked(
     view: &ClusterView,
     settings: &Settings,
@@ -65,7 +65,7 @@ pub fn eviction_blocked(
 
 struct Evictor<'a> {
     cluster: Cluster<'a>,
-    /// Leaders per store that may lead.
+    /// Number of leaders on each store that is allowed to lead.
     scales: Scales,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Evictor<'a> {
         }
     }
 
-    /// A transfer of the region, if it is led from where it should not be and there is a successor.
+    /// Returns a transfer if the region's leader must leave its store and has a successor.
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
         let from = region.leader?.store;
         let held = region.is_joint() || self.cluster.is_left_alone(region);
@@ -108,7 +108,7 @@ impl<'a> Evictor<'a> {
         Fact::list([(name, from.0)])
     }
 
-    /// The store that should lead next, with what it leads, and those that should not.
+    /// Returns the best successor store with its leader count, and the rejected stores.
     fn choose(&self, region: &RegionView) -> (Option<(u32, StoreId)>, Vec<Loser>) {
         let mut losers = self.scales.excluded.clone();
         let mut fit = Vec::new();

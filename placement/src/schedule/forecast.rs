@@ -1,7 +1,8 @@
-//! Runs [`plan`] on a copy of the view until it wants nothing more.
+//! Runs [`plan`] on a copy of the view until it produces no more decisions.
 //!
-//! Every operator succeeds, stores that are heard stay so, and no region grows. Time passes from the end of one operator
-//! to the end of the next, so the limits on operators at once count as they do in the cluster.
+//! The simulation assumes that every operator succeeds, live stores stay live, and no region grows.
+//! Time advances from the end of one operator to the end of the next, so the concurrency limits
+//! apply as in the real cluster.
 
 use std::time::Duration;
 
@@ -13,19 +14,19 @@ use super::{Decision, Ended, Ending, HANDS_OFF, Operator, OperatorIds, Step, pla
 use crate::state::Settings;
 use crate::view::{ClusterView, StoreState};
 
-/// Plans times regions: some seconds of work.
+/// Limit on the number of plans times the number of regions, about a few seconds of work.
 const WORK_MAX: usize = 4_000_000;
 
-/// A move takes as long for its steps as for so many bytes.
+/// The fixed overhead of a move's steps, expressed as bytes to copy.
 const STEPS_AS_BYTES: u64 = 8 << 20;
 
-/// Assumed for one move until one was seen.
+/// The assumed speed of one move until a real one has been observed.
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
-/// The time of an operator that copies nothing.
+/// The duration of an operator that copies no data.
 const STEP_TIME: Duration = Duration::from_millis(100);
 
-/// The bytes a second of one move, if any was seen.
+/// The observed speed of one move in bytes per second, if any move has been observed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Speed(pub(crate) Option<f64>);
 
@@ -44,7 +45,7 @@ impl Speed {
         Speed((!time.is_zero()).then(|| bytes as f64 / time.as_secs_f64()))
     }
 
-    /// When an operator will probably end.
+    /// Estimates the time at which an operator ends.
     pub(crate) fn end_of(self, operator: &Operator) -> Duration {
         let bytes = operator.bytes + copies(&operator.steps) * STEPS_AS_BYTES;
         operator.began_at
@@ -54,23 +55,23 @@ impl Speed {
     }
 }
 
-/// See the module.
+/// A simulated run of the scheduler. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Simulation {
     pub(crate) view: ClusterView,
     pub(crate) settings: Settings,
     pub(crate) now: Duration,
     pub(crate) speed: Speed,
-    /// The first id that is free.
+    /// The first unused id.
     pub(crate) next_id: u64,
-    /// The operators that it has begun.
+    /// The operators started by the simulation.
     pub(crate) begun: Vec<Operator>,
 }
 
 impl Simulation {
-    /// Returns whether the scheduler came to rest.
+    /// Runs the simulation. Returns whether the scheduler converged.
     pub(crate) fn run(&mut self) -> bool {
-        // Its budgets are the coordinator's.
+        // Scattering is not simulated, because the coordinator maintains its budgets.
         self.view.scattering.clear();
         let mut last_work = self.now;
         for _ in 0..WORK_MAX / self.view.regions.len().max(200) {
@@ -116,7 +117,7 @@ impl Simulation {
         }
     }
 
-    /// The replicas that are copied.
+    /// Returns the number of replicas copied.
     pub(crate) fn moves(&self) -> u64 {
         self.begun.iter().map(|it| copies(&it.steps)).sum()
     }

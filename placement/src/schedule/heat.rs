@@ -1,18 +1,19 @@
-//! Which regions are hot: read or written so much more than others that where they are matters.
+//! Identifies hot regions, whose load is high enough relative to the others that their placement
+//! matters.
 
 use std::time::Duration;
 
 use super::cluster::Cluster;
 use crate::view::RegionView;
 
-/// A region with less load a second than this is never hot: 128 KiB, or 512 keys.
+/// Minimum load per second of a hot region: 128 KiB, or 512 keys.
 const LOAD_MIN: u64 = 128 << 10;
 
-/// Nor is one with less than so many times what a region has on average: where all are alike,
-/// counting regions says enough.
+/// Minimum load of a hot region, as a multiple of the average. If all regions have similar load,
+/// balancing by count is sufficient.
 const TIMES_AVERAGE: u64 = 2;
 
-/// The load from which a region is hot; none is while `hot_limit` is 0.
+/// The load threshold for hot regions. No region is hot while `hot_limit` is 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heat {
     from: u64,

@@ -1,13 +1,13 @@
-//! Hot regions: the load of a store is that of what it holds, not how much it holds.
+//! Spreads hot regions, balancing stores by load instead of by region count.
 //!
-//! Every peer of a region writes what is written to it, its leader alone serves its reads (and sends
-//! what is written to the others). So peers of hot regions move by what is written, then leaders by
-//! all that is read and written. One at a time goes from the store with the most load to one that
-//! becomes less loaded than that one was, by a tenth at least: no move is undone by the next, and a
-//! region that is hot alone stays where it is. Counting regions and leaders leaves hot regions out
-//! (`balance_regions`, `balance_leaders`), or it would take back what is done here.
+//! Every peer of a region executes its writes, but only the leader serves reads and replicates the
+//! writes. Peers of hot regions are therefore moved by write load, and then leaders by total load.
+//! They move one at a time from the most loaded store, and only if both stores end up at least a
+//! tenth below that store's previous load. As a result no move is undone by the next, and a single
+//! hot region stays in place. Balancing by count (`balance_regions`, `balance_leaders`) skips hot
+//! regions, because it would undo these moves.
 //!
-//! Of the regions that would do, the one goes that leaves the two stores most alike.
+//! Among the eligible regions, the one that best equalizes the two stores is moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,13 +23,13 @@ use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision, Step};
 use crate::view::RegionView;
 
-/// A store with less load a second than this gives nothing away. KiB.
+/// Minimum load of a source store, in KiB per second.
 const STORE_LOAD_MIN: u32 = 1_024;
 
-/// The more loaded of two stores has to be left with a tenth less at least.
+/// A move must reduce the higher load of the two stores by at least a tenth.
 const GAIN_SHARE: u32 = 10;
 
-/// Plans moves and transfers; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` moves and transfers, skipping the regions in `planned`.
 pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let heat = Heat::new(cluster);
     let hot = cluster
@@ -59,17 +59,17 @@ pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) ->
     })
 }
 
-/// What is moved, and by which load.
+/// The unit that is moved, which determines the load measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A peer, by what is written.
+    /// A peer, weighted by write load.
     Peer,
-    /// A leader, by what is read and written.
+    /// A leader, weighted by read and write load.
     Leader,
 }
 
 impl Kind {
-    /// What the region puts on each store that has one of these. KiB a second.
+    /// Returns the load that the region's peer or leader puts on its store, in KiB per second.
     fn load(self, region: &RegionView, now: Duration) -> u32 {
         let flow = region.flow.at(now);
         let bytes = match self {
@@ -80,7 +80,7 @@ impl Kind {
     }
 }
 
-/// The load of each store that may give and take, as it will be after what is under way.
+/// Returns the load of each eligible store as it will be once the running operators finish.
 fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
     let mut loads: BTreeMap<StoreId, u32> = BTreeMap::new();
     let mut add = |store: StoreId, load: u32| {
@@ -137,19 +137,19 @@ fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
 
 struct Spreader<'a> {
     cluster: Cluster<'a>,
-    /// Hot regions that something can be done to.
+    /// The hot regions that are eligible for a move.
     hot: Vec<&'a RegionView>,
-    /// Regions that something is being done to.
+    /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
     locations: Locations<'a>,
     additions: Additions<'a>,
-    /// What is written on each store. KiB a second.
+    /// The write load of each store, in KiB per second.
     peers: Scales,
-    /// What is read and written through the leaders on each store. KiB a second.
+    /// The read and write load of each store's leaders, in KiB per second.
     leaders: Scales,
 }
 
-/// A region that would do, and its peer on the store that gives.
+/// A candidate move: the source store, the target store, the region and its peer on the source.
 type Choice<'a> = (Weighed, Weighed, &'a RegionView, Peer);
 
 impl<'a> Spreader<'a> {
@@ -182,7 +182,8 @@ impl<'a> Spreader<'a> {
         }
     }
 
-    /// Of the regions whose move would be worth it the one that leaves the two most alike.
+    /// Among the regions whose move gains enough, chooses the one that best equalizes the two
+    /// stores.
     fn choose(&self, kind: Kind, from: Weighed, to: Weighed) -> Option<Choice<'a>> {
         let worst = |region: &RegionView| {
             let load = kind.load(region, self.cluster.now);
@@ -198,7 +199,7 @@ impl<'a> Spreader<'a> {
         Some((from, to, region, peer))
     }
 
-    /// The peer that would give way on `from`, if what is moved can go to `to`.
+    /// Returns the region's peer on `from`, if that peer or its leadership can move to `to`.
     fn movable(&self, kind: Kind, region: &RegionView, from: StoreId, to: StoreId) -> Option<Peer> {
         if self.busy.contains(&region.region.id) {
             return None;

@@ -1,9 +1,9 @@
-//! Replicas that are closer to each other than they need to be go elsewhere: after labels have
-//! changed, or once there is a store in another zone.
+//! Moves apart replicas that are closer than necessary, for example after labels change or a store
+//! is added in another zone.
 //!
-//! A replica goes to the store that is the farthest from the others, and only if it is farther
-//! than where it is, so that nothing goes back and forth. Only of regions that have exactly what
-//! they want, all of it healthy.
+//! A replica moves to the store farthest from the other replicas, and only if that is strictly
+//! farther than its current store, so that it never oscillates. The region must have exactly its
+//! configured replicas, all healthy.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +17,10 @@ use super::scales::{Additions, Scales, gather};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
-/// Moves for isolation at once in the whole cluster.
+/// Maximum number of concurrent isolation moves in the cluster.
 const MOVES_MAX: usize = 4;
 
-/// Plans moves; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` moves, skipping the regions in `planned`.
 pub(super) fn mend(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let locations = Locations::new(cluster);
     if locations.are_all_alike() {
@@ -45,7 +45,7 @@ pub(super) fn mend(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
 struct Mender<'a> {
     cluster: Cluster<'a>,
     locations: Locations<'a>,
-    /// Regions per store that may take one.
+    /// Number of regions on each eligible target store.
     scales: Scales,
     additions: Additions<'a>,
 }
@@ -92,8 +92,8 @@ impl Mender<'_> {
         ))
     }
 
-    /// The store that is farther from the other replicas than this one, the farthest, with the
-    /// fewest regions; and those that are not.
+    /// Chooses a store that is farther from the other replicas than the peer's own: the farthest,
+    /// then the one with the fewest regions. Also returns the rejected stores.
     fn choose(
         &self,
         region: &RegionView,
@@ -126,7 +126,7 @@ impl Mender<'_> {
         (fit.first().copied(), losers)
     }
 
-    /// How close `peer` would be to the others on that store.
+    /// Returns how close `peer` would be to the other voters if it were on `store`.
     fn closeness(&self, region: &RegionView, peer: Peer, store: StoreId) -> Closeness {
         let others = region.voters().filter(|other| other.id != peer.id);
         self.locations.closeness(store, others)

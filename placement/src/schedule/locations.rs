@@ -1,8 +1,8 @@
-//! Where stores stand, and how close to each other the replicas of a region are.
+//! The locations of stores, and the closeness of a region's replicas.
 //!
-//! Two stores share a level if their labels do not tell them apart on it or on any wider one: what
-//! is not labelled counts as the same place. Replicas are close by how many of them share the
-//! widest level, then the next one, and so on.
+//! Two stores share a level unless their labels differ on that level or a wider one. A missing
+//! label counts as the same location. Closeness is compared by the number of replicas that share
+//! the widest level, then the next level, and so on.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,16 @@ use super::cluster::Cluster;
 use crate::state::LEVELS_MAX;
 use crate::view::RegionView;
 
-/// How many other replicas share each level with a store, the widest first. Less is better.
+/// The number of other replicas that share each level with a store, widest level first. Lower is
+/// better.
 pub(super) type Closeness = [u8; LEVELS_MAX];
 
 /// The labels of all stores, by level.
 pub(super) struct Locations<'a> {
     stores: BTreeMap<StoreId, [Option<&'a str>; LEVELS_MAX]>,
-    /// How many levels there are.
+    /// Number of levels.
     levels: usize,
-    /// On this level, counted from the widest, no two replicas may stand in one domain.
+    /// The level, counted from the widest, on which no two replicas may share a domain.
     apart: Option<usize>,
 }
 
@@ -45,14 +46,14 @@ impl<'a> Locations<'a> {
         }
     }
 
-    /// Whether no labels tell any stores apart.
+    /// Returns whether no store has a location label.
     pub(super) fn are_all_alike(&self) -> bool {
         self.stores
             .values()
             .all(|place| *place == [None; LEVELS_MAX])
     }
 
-    /// How close a replica on the store would be to these others.
+    /// Returns how close a replica on `store` would be to `others`.
     pub(super) fn closeness(
         &self,
         store: StoreId,
@@ -67,14 +68,14 @@ impl<'a> Locations<'a> {
         closeness
     }
 
-    /// Whether the peer would be closer to the other voters of its region there than it is.
+    /// Returns whether moving the peer to `to` would bring it closer to its region's other voters.
     pub(super) fn is_closer(&self, region: &RegionView, peer: Peer, to: StoreId) -> bool {
         let others = || region.voters().filter(|other| other.id != peer.id);
         self.closeness(to, others()) > self.closeness(peer.store, others())
     }
 
-    /// Whether a replica on the store would stand in one domain with another where the settings
-    /// forbid that.
+    /// Returns whether a replica on `store` would share a domain with another in violation of the
+    /// isolation level.
     pub(super) fn is_too_close(
         &self,
         store: StoreId,
@@ -84,7 +85,7 @@ impl<'a> Locations<'a> {
         apart.is_some_and(|apart| others.any(|other| self.shared(store, other.store) > apart))
     }
 
-    /// How many levels, from the widest on, do not tell the two apart.
+    /// Returns the number of levels that two stores share, counted from the widest.
     fn shared(&self, one: StoreId, other: StoreId) -> usize {
         let (Some(one), Some(other)) = (self.stores.get(&one), self.stores.get(&other)) else {
             return self.levels;

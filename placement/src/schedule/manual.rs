@@ -1,9 +1,9 @@
-//! What operators ask for by hand, checked at once.
+//! Validates manual operator requests as they arrive.
 //!
-//! A request becomes a decision with the rule [`Rule::Manual`] or a refusal whose sentence says what
-//! would be right. While its operator is under way nothing else is planned for the region; after
-//! it has ended the rules leave the region alone for [`HANDS_OFF`], as long as all its voters are
-//! healthy, so that nothing asked for by hand is undone within seconds.
+//! A request becomes either a decision with the rule [`Rule::Manual`] or a refusal whose message
+//! suggests a fix. While its operator runs, nothing else is planned for the region. Afterwards the
+//! rules skip the region for [`HANDS_OFF`] as long as all its voters are healthy, so that a manual
+//! change is not undone within seconds.
 
 mod merging;
 mod refusal;
@@ -24,55 +24,57 @@ use crate::view::{ClusterView, RegionView, StoreState};
 
 pub use refusal::ManualRefusal;
 
-/// For so long after a hand-made operator has ended no rule touches its region, unless one of its
-/// voters is not healthy.
+/// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
+/// unhealthy.
 pub const HANDS_OFF: Duration = Duration::from_secs(60);
 
-/// Keys of one split, as many as the leader of a region carries out at once.
+/// Maximum number of keys in one split. It matches the number that a region's leader executes at
+/// once.
 pub const SPLIT_KEYS_MAX: usize = 64;
 
-/// The longest split key in bytes: above the routing key of the longest key there may be.
+/// Maximum length of a split key in bytes. It exceeds the routing key of the longest permitted key.
 const SPLIT_KEY_BYTES_MAX: usize = 128 << 10;
 
-/// Something to be done to a region, by hand.
+/// A manually requested action on a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Manual {
-    /// Split.
+    /// Splits the region.
     Split {
-        /// Stored (routing) keys strictly inside the region, ascending; empty: in the middle.
+        /// Stored (routing) keys strictly inside the region, in ascending order. If empty, the
+        /// region is split in the middle.
         keys: Vec<Bytes>,
     },
-    /// Another peer is to lead.
+    /// Transfers leadership to another peer.
     TransferLeader {
-        /// Its store.
+        /// The store of the new leader.
         to: StoreId,
     },
-    /// One more voter.
+    /// Adds a voter.
     AddPeer {
-        /// Its store.
+        /// The store for the new voter.
         to: StoreId,
     },
-    /// One peer less.
+    /// Removes a peer.
     RemovePeer {
-        /// Its store.
+        /// The store of the peer to remove.
         from: StoreId,
     },
-    /// A peer goes elsewhere.
+    /// Moves a peer to another store.
     MovePeer {
-        /// Where it is.
+        /// The source store.
         from: StoreId,
-        /// Where it shall be.
+        /// The target store.
         to: StoreId,
     },
-    /// The region becomes a part of a neighbour.
+    /// Merges the region into a neighbour.
     Merge {
-        /// The neighbour.
+        /// The neighbour to merge into.
         target: GroupId,
     },
 }
 
 impl Manual {
-    /// The other region it is about.
+    /// Returns the target region if the request is a merge.
     pub fn target(&self) -> Option<GroupId> {
         match self {
             Manual::Merge { target } => Some(*target),
@@ -81,7 +83,7 @@ impl Manual {
     }
 }
 
-/// Makes a decision of a request, or says why not.
+/// Converts a request into a decision, or returns the reason for rejecting it.
 pub fn decide(
     view: &ClusterView,
     settings: &Settings,
@@ -122,7 +124,7 @@ pub fn decide(
     })
 }
 
-/// Whether anything can be asked of the region now.
+/// Returns the region if it can currently accept a manual operator.
 pub fn check_free(view: &ClusterView, id: GroupId) -> Result<&RegionView, ManualRefusal> {
     let Some(region) = view.regions.get(&id) else {
         return Err(ManualRefusal::UnknownRegion { region: id });
@@ -188,8 +190,8 @@ impl Case<'_> {
         })
     }
 
-    /// What a region lacks comes first; the operator would be in the way of that. It may have so many
-    /// voters.
+    /// Checks that the region has no damaged peer, and between the configured number and
+    /// `voters_max` voters. Repairs take priority, and a manual operator would block them.
     fn check_whole(&self, known: &RegionView, voters_max: usize) -> Result<(), ManualRefusal> {
         let region = known.region.id;
         let (voters, wanted) = (known.voters().count(), self.cluster.view.replicas_wanted);
@@ -239,8 +241,8 @@ impl Case<'_> {
         })
     }
 
-    /// A learner may always go. A voter may go if most of the voters wanted stay, and most of
-    /// those that stay are healthy.
+    /// Checks the removal of a peer. A learner can always be removed. A voter can be removed if a
+    /// majority of the configured voters remain and a majority of the remaining ones are healthy.
     fn remove(&self, from: StoreId) -> Result<Action, ManualRefusal> {
         let peer = self.peer_on(from)?;
         let staying: Vec<Peer> = self
@@ -286,7 +288,7 @@ impl Case<'_> {
             })
     }
 
-    /// Whether a new peer may go to the store when `leaving` leaves.
+    /// Checks that a new peer may be placed on `store`, given that `leaving` is removed.
     fn check_target(&self, store: StoreId, leaving: Option<Peer>) -> Result<(), ManualRefusal> {
         let Some(known) = self.cluster.view.stores.get(&store) else {
             return Err(ManualRefusal::UnknownStore { store });

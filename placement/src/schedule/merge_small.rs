@@ -1,13 +1,19 @@
-//! The merge checker: small neighbours become one region, so that what was deleted or moved away
-//! leaves no regions behind that cost and hold next to nothing.
+//! The merge checker. It merges small adjacent regions, so that deleted or moved data does not
+//! leave nearly empty regions that still have a cost.
 //!
-//! Both must be small (`merge_mib_max`, `merge_keys_max`), and small together (`merged_mib_max`). A
-//! merged region is not to be split again: together they have at most two thirds of the size, the
-//! requests and the bytes a second from which on any store splits. Both have exactly what they want, all of it healthy, and
-//! neither is hot or was cut within `split_merge_interval_ms`, which is also how long a new leader of placement
-//! waits, for it has seen no splits. Edges of keyspaces stay. Of its two neighbours a region is merged
-//! into the one that fewer of its peers have to move for, then into the smaller one; one merge at a
-//! time for each region, `merge_limit` in all, `merges_per_store_max` on each store.
+//! Two regions are merged under these conditions:
+//!
+//! - Each is small (`merge_mib_max`, `merge_keys_max`), and so is their sum (`merged_mib_max`).
+//! - Together they reach at most two thirds of the size, request rate and byte rate at which any
+//!   store splits, so that the result is not split again.
+//! - Each has exactly its configured replicas, all healthy, and is not hot.
+//! - Neither was split within `split_merge_interval_ms`. A new placement leader also waits that
+//!   long, because it has not seen the earlier splits.
+//! - Their boundary is not the edge of a keyspace.
+//!
+//! A region is merged into the neighbour that requires fewer peer moves, or else into the smaller
+//! one. Concurrent merges are limited to one per region, `merge_limit` in total and
+//! `merges_per_store_max` per store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +29,7 @@ use super::scales::{Additions, gather, why_occupied};
 use super::{Action, Decision};
 use crate::view::{RegionView, SplitThresholds, StoreState};
 
-/// Plans merges; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` merges, skipping the regions in `planned`.
 pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let max = cluster.settings.merge_limit as usize;
     if max == 0
@@ -35,22 +41,22 @@ pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
     gather(cluster, Rule::MergeSmall, max, room, || merger.next())
 }
 
-/// How much a merge costs: moves of peers, then bytes of the target.
+/// The cost of a merge: the number of peer moves, then the target's size in bytes.
 type Cost = (usize, u64);
 
 struct Merger<'a> {
     cluster: Cluster<'a>,
     /// All regions in key order.
     regions: Vec<&'a RegionView>,
-    /// How many of them were looked at.
+    /// Number of regions examined so far.
     looked_at: usize,
-    /// Regions that this plan is about already.
+    /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
-    /// Merges that each store takes part in.
+    /// Number of merges that involve each store.
     merges: BTreeMap<StoreId, u32>,
     additions: Additions<'a>,
     heat: Heat,
-    /// From where on stores split.
+    /// The lowest thresholds at which any store splits a region.
     splits: SplitThresholds,
 }
 
@@ -77,7 +83,7 @@ impl<'a> Merger<'a> {
         merger
     }
 
-    /// The next region that can be merged into one beside it.
+    /// Returns a decision for the next region that can be merged into a neighbour.
     fn next(&mut self) -> Option<Decision> {
         while let Some(source) = self.regions.get(self.looked_at).copied() {
             self.looked_at += 1;
@@ -134,7 +140,7 @@ impl<'a> Merger<'a> {
         })
     }
 
-    /// What it costs to merge the source into this neighbour, or why that cannot be.
+    /// Returns the cost of merging `source` into `target`, or the reason why that is not possible.
     fn judge(&self, source: &RegionView, target: &RegionView) -> Result<Cost, Why> {
         let (one, other) = (&source.region, &target.region);
         let border = match one.start < other.start {
@@ -171,7 +177,7 @@ impl<'a> Merger<'a> {
         Ok((moves.len(), target.stats.size_bytes))
     }
 
-    /// Whether stores would split what the two become.
+    /// Returns whether the stores would split the merged region again.
     fn would_be_split(&self, source: &RegionView, target: &RegionView, bytes: u64) -> bool {
         let flows = [source, target].map(|known| known.flow.at(self.cluster.now));
         let amounts = flows.iter().flat_map(|flow| [flow.read, flow.written]);
@@ -185,7 +191,7 @@ impl<'a> Merger<'a> {
             && stays_whole(keys, splits.requests_per_s))
     }
 
-    /// Why the region takes part in no merge now, whatever its neighbours are.
+    /// Returns the reason why the region cannot currently be merged with any neighbour.
     fn unfit(&self, known: &RegionView) -> Option<Why> {
         let id = known.region.id;
         let settings = self.cluster.settings;
@@ -236,7 +242,7 @@ impl<'a> Merger<'a> {
         moves(self.cluster, &source.region, &target.region)
     }
 
-    /// The stores that take part.
+    /// Returns the stores involved in a merge.
     fn stores(&self, source: &RegionView, target: &RegionView) -> BTreeSet<StoreId> {
         let peers = source.region.peers.iter().chain(&target.region.peers);
         peers.map(|peer| peer.store).collect()

@@ -1,15 +1,15 @@
-//! A merge as an operator carries it out: the source's peers come to the stores of the target, then
-//! the source's leader is told.
+//! The execution of a merge by an operator: the source's peers move to the target's stores, and
+//! then the source's leader receives the merge order.
 //!
-//! What happens then is up to the stores, who may take it back: the source is frozen (its version
-//! rises by one), all of it reaches all of its peers, and the target takes it in (its version rises
-//! above both), or the source thaws (its version rises once more). Placement sees a merge that was
-//! carried out by this alone: the first key of the source lies in another region, and the source has
-//! no route. It sees one that was taken back by the source's version.
+//! The stores execute the rest and may roll it back. First the source is frozen, which raises its
+//! version by one. Then either all of its data reaches all of its peers and the target absorbs it,
+//! with a version above both, or the source is unfrozen and its version rises once more. Placement
+//! detects a completed merge by one sign only: the source's first key is in another region, and the
+//! source has no route. It detects a rollback from the source's version.
 //!
-//! From its beginning to its end the operator holds both regions. Should one of them change all the
-//! same (stores split regions by themselves), or a peer of one be damaged, it is given up: what comes
-//! first is done then.
+//! The operator holds both regions from start to end. It is cancelled if either region changes
+//! anyway (stores split regions on their own) or has a damaged peer, so that more urgent work can
+//! run.
 
 use bytes::Bytes;
 use tinykv_raft::GroupId;
@@ -21,18 +21,18 @@ use super::order::{Cause, Change};
 use crate::state::StoreLife;
 use crate::view::{ClusterView, RegionView, SplitThresholds};
 
-/// The two regions, as they were when the operator began.
+/// The two regions of a merge, as of the operator's start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merge {
-    /// Which goes.
+    /// The region that is merged away.
     source: GroupId,
-    /// Its range.
+    /// The source's key range.
     range: (Bytes, Bytes),
-    /// Its version; frozen it is one more, and two more if the merge is taken back.
+    /// The source's version. It is one higher while frozen, and two higher after a rollback.
     version: u64,
-    /// Which takes it in.
+    /// The region that absorbs the source.
     pub target: GroupId,
-    /// The target's epoch. A merge is for exactly this one.
+    /// The target's epoch. The merge is valid only for exactly this epoch.
     target_epoch: RegionEpoch,
 }
 
@@ -47,7 +47,8 @@ impl Merge {
         }
     }
 
-    /// Whether it was carried out: the first key of a region leaves it by a merge alone.
+    /// Returns whether the merge has completed. Only a merge moves a region's first key to another
+    /// region.
     pub(super) fn is_done(&self, view: &ClusterView) -> bool {
         let elsewhere = |known: &RegionView| {
             known.region.contains(&self.range.0) && known.region.epoch.version > self.version
@@ -55,7 +56,7 @@ impl Merge {
         !view.regions.contains_key(&self.source) && view.regions.values().any(elsewhere)
     }
 
-    /// Why it has no sense any more, if that is so; `source` is there.
+    /// Returns the reason to cancel the merge, if there is one. `source` still exists.
     pub(super) fn obstacle(&self, cluster: Cluster<'_>, source: &RegionView) -> Option<Cause> {
         let Some(target) = cluster.view.regions.get(&self.target) else {
             let target = self.target;
@@ -82,7 +83,8 @@ impl Merge {
         (&source.start, &source.end) == (&self.range.0, &self.range.1)
     }
 
-    /// What to tell the source's leader; nothing while somebody is not well, or once it is frozen.
+    /// Returns the order for the source's leader. Returns `None` while any peer is unhealthy, or
+    /// once the source is frozen.
     pub(super) fn change(&self, cluster: Cluster<'_>, source: &RegionView) -> Option<Change> {
         let target = cluster.view.regions.get(&self.target)?;
         let all_vote = |known: &RegionView| {
@@ -98,8 +100,8 @@ impl Merge {
     }
 }
 
-/// Which peers of the source have to go to which stores, so that it is where the target is. They
-/// are paired so that replicas stay as far apart on the way as they can.
+/// Returns the moves that put the source's peers on the target's stores. Peers and stores are
+/// paired so that the replicas stay as far apart as possible in between.
 pub(super) fn moves(
     cluster: Cluster<'_>,
     source: &Region,
@@ -127,7 +129,7 @@ pub(super) fn moves(
     moves
 }
 
-/// Whether two regions meet at a key, and at which.
+/// Returns the boundary key of two regions, if they are adjacent.
 pub(super) fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
     let meet = |left: &'a Region, right: &Region| {
         let end = &left.end;
@@ -136,7 +138,7 @@ pub(super) fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes
     meet(one, other).or_else(|| meet(other, one))
 }
 
-/// Bytes and keys of both together, roughly.
+/// Returns the approximate combined size in bytes and key count of two regions.
 pub(super) fn together(one: &RegionView, other: &RegionView) -> (u64, u64) {
     (
         one.stats.size_bytes.saturating_add(other.stats.size_bytes),
@@ -144,7 +146,7 @@ pub(super) fn together(one: &RegionView, other: &RegionView) -> (u64, u64) {
     )
 }
 
-/// From where on stores of the cluster split regions: a region may come to any of them.
+/// Returns the lowest split thresholds of all stores, because a region may move to any of them.
 pub(super) fn splits(view: &ClusterView) -> SplitThresholds {
     let stores = view.stores.values();
     let there = stores.filter(|store| store.record.life != StoreLife::Tombstone);
@@ -153,8 +155,8 @@ pub(super) fn splits(view: &ClusterView) -> SplitThresholds {
     })
 }
 
-/// Whether so much is well below the threshold from which on stores split (0: never): at most two
-/// thirds of it, so that it has to grow by half first.
+/// Returns whether `amount` is at most two thirds of a split threshold, so that it must grow by
+/// half before a split. A threshold of 0 disables splitting.
 pub(super) fn stays_whole(amount: u64, threshold: u64) -> bool {
     threshold == 0 || amount <= threshold / 3 * 2
 }

@@ -1,4 +1,4 @@
-//! How the rules see a region or a store now, in sentences.
+//! Describes, in sentences, how the scheduling rules currently assess a region or a store.
 
 use tinykv_replica::StoreId;
 
@@ -89,7 +89,7 @@ impl Cluster<'_> {
         notes
     }
 
-    /// Whether at most half of a region's voters are on stores that are heard.
+    /// Returns whether at most half of a region's voters are undamaged and on live stores.
     pub(crate) fn lacks_majority(self, region: &RegionView) -> bool {
         let is_heard = |store| {
             matches!(

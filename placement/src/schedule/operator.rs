@@ -1,9 +1,9 @@
 //! Operators: the steps of one decision, driven by the heartbeats of its region.
 //!
-//! An operator never assumes that an order was carried out, or not: only a heartbeat shows it.
-//! Whatever it finds that does not fit (a peer that vanished, a store that has another peer) ends
-//! it; the next plan begins from what is really there. A split under way does not disturb the
-//! others: the region keeps its id, its peers and the left part.
+//! An operator never assumes that an order was or was not executed; only a heartbeat shows that.
+//! Any unexpected state, such as a missing peer or a different peer on a store, ends the operator.
+//! The next plan then starts from the actual state. A concurrent split does not disturb other
+//! operators, because the region keeps its id, its peers and the left part of its range.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,26 +20,26 @@ use super::{Action, Decision, Scores, replicas};
 use crate::state::{Settings, StoreLife};
 use crate::view::{ClusterView, RegionView};
 
-/// Ids that nobody has, for one operator.
+/// Freshly allocated ids for one operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperatorIds {
-    /// The operator's own.
+    /// The operator's id.
     pub operator: u64,
-    /// The first of those that follow each other, for the peers it adds.
+    /// The first of the consecutive ids for the peers that the operator adds.
     pub peer: PeerId,
 }
 
-/// The same order is not sent again before this has passed.
+/// Minimum delay before the same order is resent.
 const SAME_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// Peers of a region that may be asked for by hand.
+/// Maximum number of peers that manual requests can give a region.
 pub(super) const PEERS_MAX: usize = 7;
 
 impl OperatorIds {
-    /// How many ids an operator is given.
+    /// Number of ids allocated for each operator.
     pub const COUNT: u32 = 1 + PEERS_MAX as u32;
 
-    /// The ids of a run of [`OperatorIds::COUNT`].
+    /// Splits a range of [`OperatorIds::COUNT`] ids into the operator's id and the peer ids.
     pub fn of(run: &Range<u64>) -> OperatorIds {
         OperatorIds {
             operator: run.start,
@@ -48,50 +48,51 @@ impl OperatorIds {
     }
 }
 
-/// A decision under way.
+/// A decision that is being executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operator {
-    /// Unique in the cluster, never reused.
+    /// The operator's id, unique in the cluster and never reused.
     pub id: u64,
-    /// Its region.
+    /// The region that the operator acts on.
     pub region: GroupId,
-    /// What it does.
+    /// The action being executed.
     pub action: Action,
-    /// Why.
+    /// The reason for the action.
     pub reason: Reason,
-    /// What it consists of; those before `position` are done.
+    /// The steps of the action. Those before `position` are done.
     pub steps: Vec<Step>,
-    /// The step under way.
+    /// The index of the current step.
     pub position: usize,
-    /// When it began.
+    /// The operator's start time.
     pub began_at: Duration,
-    /// When the step under way began.
+    /// The current step's start time.
     pub step_began_at: Duration,
-    /// When it was last asked what comes next.
+    /// The time at which the operator was last advanced.
     pub advanced_at: Duration,
-    /// The order sent last, and when.
+    /// The last order sent, with its send time.
     pub sent: Option<(Order, Duration)>,
-    /// Whether the region had all voters wanted when it began.
+    /// Whether the region had all its configured voters at the operator's start.
     pub was_whole: bool,
-    /// The stores before and after it.
+    /// The stores' region or leader counts before and after the operator.
     pub scores: Scores,
-    /// The bytes that it copies between stores.
+    /// Number of bytes that the operator copies between stores.
     pub bytes: u64,
 }
 
-/// An operator that is over.
+/// An operator that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// As it was at its end.
+    /// The operator in its final state.
     pub operator: Operator,
-    /// How it ended.
+    /// The operator's outcome.
     pub ending: Ending,
-    /// When.
+    /// The operator's end time.
     pub ended_at: Duration,
 }
 
 impl Operator {
-    /// The operator of a decision. `None` if the region does not fit the decision any more.
+    /// Creates the operator for a decision. Returns `None` if the region has changed since the
+    /// decision.
     pub fn new(
         ids: OperatorIds,
         decision: Decision,
@@ -122,17 +123,17 @@ impl Operator {
         })
     }
 
-    /// Whether it is at work on the region, as the source or as the target.
+    /// Returns whether the operator acts on the region, as source or as target.
     pub fn is_on(&self, region: GroupId) -> bool {
         self.region == region || self.action.target() == Some(region)
     }
 
-    /// The steps not done yet.
+    /// Returns the steps that are not done yet.
     pub fn remaining(&self) -> &[Step] {
         self.steps.get(self.position..).unwrap_or_default()
     }
 
-    /// Looks at the region, passes over the steps that are done, and says what comes next.
+    /// Skips the steps that the view shows as done, and returns the next action.
     pub fn advance(&mut self, view: &ClusterView, settings: &Settings, now: Duration) -> Progress {
         let cluster = Cluster::new(view, settings, now);
         self.advanced_at = now;
@@ -160,9 +161,9 @@ impl Operator {
         Progress::Ended(Ending::Success)
     }
 
-    /// Why a learner that is awaited will not catch up: its store leaves, or cannot be reached. What a
-    /// rule wants is given up only if another store could take the peer, and what was asked by hand
-    /// not for the second.
+    /// Returns the reason why an awaited learner will not catch up: its store is draining or
+    /// unreachable. An unreachable store cancels only automatic operators, and only if another
+    /// store could take the peer.
     fn is_in_vain(&self, step: &Step, cluster: Cluster<'_>, region: &RegionView) -> Option<Cause> {
         let store = step.newcomer()?;
         let life = cluster
@@ -180,7 +181,7 @@ impl Operator {
         is_stuck.then_some(Cause::StoreUnreachable { store, from })
     }
 
-    /// The store that its step under way waits for.
+    /// Returns the store that the current step waits for.
     pub fn awaited_store(&self) -> Option<StoreId> {
         let step = self.remaining().first()?;
         step.newcomer().or(match step {
@@ -189,9 +190,9 @@ impl Operator {
         })
     }
 
-    /// Right after a split its right part may be known before its left part, which then has no
-    /// route for a moment; nothing else takes a region away that comes back. A merge takes it away
-    /// for good.
+    /// Advances an operator whose region has no route. After a split, the right part may be
+    /// reported first, which briefly leaves the left part without a route. That is the only case in
+    /// which a region returns. A merge removes the region permanently.
     fn without_region(&mut self, view: &ClusterView, now: Duration) -> Progress {
         let waited = now.saturating_sub(self.step_began_at);
         match self.steps.get(self.position) {
@@ -211,8 +212,8 @@ impl Operator {
         }
     }
 
-    /// Whether an order is to be sent now. A leader that refuses one reports at once, and would
-    /// otherwise get the same again, as fast as the two can speak.
+    /// Returns whether an order should be sent now. A leader reports immediately after rejecting an
+    /// order, so without this limit the two would exchange it in a tight loop.
     pub fn may_send(&mut self, order: &Order, now: Duration) -> bool {
         let sent = self.sent.as_ref().filter(|(sent, _)| sent == order);
         let is_due = sent.is_none_or(|(_, at)| now.saturating_sub(*at) >= SAME_AGAIN_AFTER);
@@ -222,7 +223,7 @@ impl Operator {
         is_due
     }
 
-    /// How long the step under way may take.
+    /// Returns the timeout of the current step.
     pub fn time_max(&self, region: &RegionView) -> Duration {
         self.remaining()
             .first()
@@ -231,7 +232,7 @@ impl Operator {
 }
 
 impl Ended {
-    /// Of one that did not succeed: why, one sentence.
+    /// Returns one sentence that explains a failure, or an empty string on success.
     pub fn outcome(&self) -> String {
         match (&self.ending, self.operator.remaining().first()) {
             (Ending::Success, _) => String::new(),
@@ -252,7 +253,7 @@ impl Ended {
     }
 }
 
-/// The replicas that these steps copy to a store.
+/// Returns the number of replicas that these steps copy to a store.
 pub(super) fn copies(steps: &[Step]) -> u64 {
     steps
         .iter()
@@ -323,7 +324,7 @@ fn add(new: Peer) -> Vec<Step> {
     ]
 }
 
-/// The new peer takes the place of the old one.
+/// Returns the steps that replace `old` with `new`.
 fn replace(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Vec<Step> {
     let (store, peer) = (new.store, new.id);
     let mut steps = match settings.joint_changes {
@@ -337,8 +338,8 @@ fn replace(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Ve
     if leads && !settings.joint_changes {
         steps.push(Step::TransferLeader { to: store, peer });
     }
-    // After an exchange it is left for this only if the old peer did not vote, or the new one did
-    // already.
+    // After an exchange, this step has work to do only if the old peer was not a voter or the new
+    // one already was.
     steps.push(Step::Remove {
         peer: old.id,
         store: old.store,
@@ -347,7 +348,7 @@ fn replace(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Ve
 }
 
 impl Action {
-    /// Its name in logs and status.
+    /// Returns the action's name for logs and status output.
     pub fn name(&self) -> &'static str {
         match self {
             Action::AddReplica { .. } => "add-replica",
@@ -360,7 +361,7 @@ impl Action {
         }
     }
 
-    /// The other region it is about.
+    /// Returns the target region if the action is a merge.
     pub fn target(&self) -> Option<GroupId> {
         match self {
             Action::Merge { target } => Some(*target),

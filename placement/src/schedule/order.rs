@@ -1,4 +1,4 @@
-//! What comes next for an operator: an order to the leader of its region, or its end.
+//! The results of advancing an operator: an order to its region's leader, or the operator's end.
 
 use std::fmt;
 
@@ -6,148 +6,149 @@ use bytes::Bytes;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Peer, Region, RegionEpoch, StoreId};
 
-/// What the leader of a region is told to do. The store refuses it if the epoch is another one.
+/// An order to a region's leader. The store rejects it if the epoch does not match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The region.
     pub region: GroupId,
-    /// The epoch the order was made for.
+    /// The epoch that the order was made for.
     pub epoch: RegionEpoch,
-    /// Who carries it out.
+    /// The leader that executes the order.
     pub leader: Peer,
-    /// What.
+    /// The change to execute.
     pub change: Change,
 }
 
-/// What a leader can be told to do.
+/// A change that a leader can be ordered to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Add this learner.
+    /// Adds this learner.
     AddLearner(Peer),
-    /// Make this learner a voter.
+    /// Promotes this learner to a voter.
     Promote(Peer),
-    /// In one joint change these learners become voters, and these voters go.
+    /// Promotes learners and removes voters in one joint change.
     Joint {
-        /// Who votes afterwards, as described then.
+        /// The peers to promote, with their roles after the change.
         promote: Vec<Peer>,
-        /// Who is no part of the region afterwards.
+        /// The peers to remove.
         remove: Vec<Peer>,
     },
-    /// Remove this peer.
+    /// Removes this peer.
     Remove(Peer),
-    /// Hand leadership to this peer.
+    /// Transfers leadership to this peer.
     TransferLeader(Peer),
-    /// Split at these keys; empty: in the middle.
+    /// Splits at these keys, or in the middle if there are none.
     Split(Vec<Bytes>),
-    /// Become a part of this neighbour, as it is described.
+    /// Merges into the neighbour with this description.
     Merge(Region),
 }
 
-/// What comes next for an operator.
+/// The result of advancing an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Send this (again).
+    /// This order should be sent or resent.
     Order(Order),
-    /// Nothing to send now; a heartbeat will tell.
+    /// There is nothing to send until the next heartbeat.
     Wait,
-    /// It is over.
+    /// The operator has ended.
     Ended(Ending),
 }
 
-/// How an operator ended.
+/// The outcome of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// All steps are done.
     Success,
-    /// A step took too long.
+    /// A step timed out.
     Timeout,
-    /// It was given up. Rules make a new plan; what was asked by hand has to be asked again.
+    /// The operator was cancelled. Rules plan again automatically; a manual request must be
+    /// repeated.
     Cancelled(Cause),
 }
 
-/// Why an operator was given up. `Display` is one sentence.
+/// The reason why an operator was cancelled. `Display` gives one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
-    /// Somebody asked for that.
+    /// An administrator cancelled the operator.
     #[error("it was cancelled by hand")]
     ByHand,
-    /// The region's leader found no middle.
+    /// The region's leader found no key to split at.
     #[error(transparent)]
     Indivisible(crate::view::Indivisible),
-    /// No route leads to the region any more.
+    /// The region has disappeared from the routes.
     #[error("the region is not there any more")]
     RegionGone,
-    /// The store got another peer of the region meanwhile.
+    /// The store has received another peer of the region in the meantime.
     #[error("store {store} has peer {peer} of the region by now")]
     StoreHasPeer {
-        /// Where.
+        /// The target store.
         store: StoreId,
-        /// Who is there.
+        /// The peer that is on the store.
         peer: PeerId,
     },
-    /// The peer left the region meanwhile.
-    #[error("peer {peer} is no part of the region any more")]
+    /// The peer has left the region in the meantime.
+    #[error("peer {peer} has left the region")]
     PeerGone {
-        /// Which.
+        /// The missing peer.
         peer: PeerId,
     },
-    /// Without the peer too few would be left (M10).
+    /// Removing the peer would leave too few healthy voters (M10).
     #[error("without peer {peer} the region would have no majority of healthy voters")]
     PeerNeeded {
-        /// Which.
+        /// The peer that was to be removed.
         peer: PeerId,
     },
-    /// The peer cannot lead now.
-    #[error("peer {peer} cannot lead: it is not a caught-up voter on a store that is heard")]
+    /// The peer cannot currently become leader.
+    #[error("peer {peer} cannot lead: it is not a caught-up voter on a live store")]
     PeerUnfit {
-        /// Which.
+        /// The intended leader.
         peer: PeerId,
     },
-    /// The peer is damaged: it never catches up, and is replaced before anything else (D6).
+    /// The peer is damaged. It never catches up, and its replacement takes priority (D6).
     #[error("peer {peer} is damaged, and a damaged peer is replaced under a new id")]
     PeerDamaged {
-        /// Which.
+        /// The damaged peer.
         peer: PeerId,
     },
-    /// The store is to be emptied, so it gets no new peers.
+    /// The store is being drained, so it gets no new peers.
     #[error("store {store} leaves the cluster")]
     StoreLeaves {
-        /// Which.
+        /// The draining store.
         store: StoreId,
     },
-    /// The new peer cannot catch up there, and another store can take one.
+    /// The new peer cannot catch up on its store, and another store can take it.
     #[error("store {from}, which leads the region, cannot reach store {store}")]
     StoreUnreachable {
-        /// Where the new peer is.
+        /// The store of the new peer.
         store: StoreId,
-        /// Where the leader is.
+        /// The store of the leader.
         from: StoreId,
     },
-    /// Without its target a merge has no sense.
-    #[error("region {target}, which was to take it in, is not there any more")]
+    /// The target of the merge has disappeared.
+    #[error("the merge target, region {target}, is not there any more")]
     TargetGone {
         /// The target of the merge.
         target: GroupId,
     },
-    /// A merge is for two regions as they were when it began.
+    /// One of the regions has changed since the merge started.
     #[error("region {region} has changed meanwhile: ask for the merge again if it is still wanted")]
     PartnerChanged {
         /// The source or the target.
         region: GroupId,
     },
-    /// The stores did not get all that they needed in time, and went back.
+    /// The stores rolled the merge back, because its conditions were not met in time.
     #[error(
-        "the stores took the merge into region {target} back: a peer was too slow, or region \
+        "the stores rolled back the merge into region {target}: a peer was too slow, or region \
          {target} changed meanwhile"
     )]
     MergeTakenBack {
         /// The target of the merge.
         target: GroupId,
     },
-    /// The region was split, and not there.
+    /// The region was split at a different key.
     #[error("the region was split elsewhere meanwhile: the key lies inside region {region} now")]
     SplitElsewhere {
-        /// Which region the key fell into.
+        /// The region that contains the requested key after that split.
         region: GroupId,
     },
 }

@@ -1,4 +1,4 @@
-//! Why a decision was taken, in a form that people and programs can read.
+//! The reasons for scheduling decisions, in a form readable by people and programs.
 
 use std::fmt;
 
@@ -8,25 +8,25 @@ use tinykv_replica::StoreId;
 /// The rule that fired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// The region has fewer voters than wanted.
+    /// The region has fewer voters than configured.
     MissingReplica,
-    /// A learner is there and a voter is missing.
+    /// The region has a learner and lacks a voter.
     UnfinishedReplica,
     /// A voter is on a store that is down.
     DownReplica,
-    /// A peer is damaged: its store says so.
+    /// A store reports that its peer is damaged.
     DamagedReplica,
-    /// A voter is on a store that is leaving.
+    /// A voter is on a store that is being drained.
     OfflineReplica,
-    /// The region has more voters than wanted.
+    /// The region has more voters than configured.
     ExtraReplica,
-    /// A learner is there that nobody wants.
+    /// The region has a learner that is not needed.
     ExtraLearner,
-    /// The region is led from a store that is to lead nothing.
+    /// The region's leader is on a store that must not have leaders.
     EvictLeaders,
     /// Replicas are closer to each other than they need to be.
     BadIsolation,
-    /// Somebody asked for regions to be spread.
+    /// An administrator requested that the region be scattered.
     Scatter,
     /// One store leads more regions than another.
     BalanceLeaders,
@@ -34,16 +34,16 @@ pub enum Rule {
     BalanceRegions,
     /// A hot region is on a store that has more load than another.
     HotRegion,
-    /// Two neighbours are small.
+    /// Two adjacent regions are small.
     MergeSmall,
-    /// Somebody asked for it.
+    /// An administrator requested the action.
     Manual,
 }
 
 impl Rule {
-    /// All rules in the order of their importance, each with what it does.
+    /// All rules in order of importance, each with its description.
     pub const ALL: [(Rule, &str); 15] = [
-        (Rule::Manual, "carries out an operator's command"),
+        (Rule::Manual, "executes a manual command"),
         (Rule::UnfinishedReplica, "promotes a learner"),
         (Rule::ExtraLearner, "removes a learner that is not needed"),
         (Rule::MissingReplica, "adds voters up to replica_count"),
@@ -63,7 +63,7 @@ impl Rule {
         (Rule::MergeSmall, "merges neighbours; merge_limit 0 ends it"),
     ];
 
-    /// Its name in logs and status.
+    /// Returns the rule's name for logs and status output.
     pub fn name(self) -> &'static str {
         match self {
             Rule::MissingReplica => "missing-replica",
@@ -84,7 +84,7 @@ impl Rule {
         }
     }
 
-    /// Whether it fires because a region lacks something or has too much.
+    /// Returns whether the rule repairs a region with missing, failed or surplus replicas.
     pub fn is_repair(self) -> bool {
         match self {
             Rule::MissingReplica
@@ -106,23 +106,23 @@ impl Rule {
     }
 }
 
-/// A rule with its inputs, the choice and those not chosen.
+/// A rule with its inputs, its choice and the rejected candidates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reason {
-    /// What fired.
+    /// The rule that fired.
     pub rule: Rule,
-    /// The numbers it fired on.
+    /// The inputs that made the rule fire.
     pub facts: Vec<Fact>,
-    /// The store chosen and its score; lower is better.
+    /// The chosen store and its score. Lower is better.
     pub chosen: Option<(StoreId, i64)>,
-    /// The stores that were not, and why.
+    /// The rejected stores, each with its reason.
     pub losers: Vec<Loser>,
-    /// Of a merge: the regions beside this one.
+    /// For a merge, the regions adjacent to the source.
     pub neighbours: Vec<Neighbour>,
 }
 
 impl Reason {
-    /// Of a rule that has not chosen among stores yet.
+    /// Creates a reason with no store chosen yet.
     pub(crate) fn new(rule: Rule, facts: Vec<Fact>) -> Reason {
         Reason {
             rule,
@@ -134,28 +134,28 @@ impl Reason {
     }
 }
 
-/// A region that another one might have been merged into.
+/// A candidate target of a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Neighbour {
-    /// Which.
+    /// The candidate region.
     pub region: GroupId,
-    /// Whether it takes the other one in.
+    /// Whether it was chosen as the target.
     pub is_chosen: bool,
-    /// What it scored, or why it could not be.
+    /// Its score, or the reason why it was not eligible.
     pub why: Why,
 }
 
 /// A named number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fact {
-    /// What it counts.
+    /// The name of the measured quantity.
     pub name: &'static str,
-    /// Its value.
+    /// The measured value.
     pub value: u64,
 }
 
 impl Fact {
-    /// Names and values.
+    /// Builds facts from pairs of name and value.
     pub(super) fn list<const N: usize>(facts: [(&'static str, u64); N]) -> Vec<Fact> {
         facts.map(|(name, value)| Fact { name, value }).to_vec()
     }
@@ -164,60 +164,62 @@ impl Fact {
 /// A store that was considered and not chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loser {
-    /// Which.
+    /// The rejected store.
     pub store: StoreId,
-    /// Why not.
+    /// The reason for rejecting it.
     pub why: Why,
 }
 
-/// Why a store was not chosen.
+/// The reason why a store or region was not chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It was possible; another one scored better (lower).
+    /// The candidate was eligible, but another had a better (lower) score.
     Score(i64),
-    /// It has a peer of the region already.
+    /// The store already has a peer of the region.
     HasPeer,
-    /// It is not up.
+    /// The store is not up.
     NotUp,
-    /// Other stores cannot reach it.
+    /// Other stores cannot reach the store.
     Unreachable,
-    /// It says that it is busy or going down.
+    /// The store reports that it is busy or shutting down.
     Busy,
-    /// An operator of the region did not get on with it a while ago.
+    /// An operator of the region recently got stuck on the store.
     Avoided,
-    /// Its disk has no room for writes.
+    /// The store's disk is full.
     NoSpace,
-    /// Enough peers are being added to it at once.
+    /// The store has reached its limit of concurrent peer additions.
     EnoughAdditions,
-    /// Enough are, as slow as it is or was a moment ago; with its score.
+    /// The store has reached its addition limit, which is reduced because it is or recently was
+    /// slow. Holds its slow score.
     Slow(u64),
-    /// It was not heard long enough without a gap.
+    /// The store has not sent heartbeats without a gap for long enough.
     NotSteady,
-    /// Its peer of the region is not caught up, or does not vote.
+    /// The store's peer of the region is not a caught-up voter.
     NotCurrent,
-    /// Its disk hangs or crawls.
+    /// The store's disk is stalled or very slow.
     Stalled,
-    /// It is to lead nothing.
+    /// Leaders are being evicted from the store.
     Evicted,
-    /// A replica there would be too close to others.
+    /// A replica on the store would be too close to the others.
     Isolation,
-    /// Without this peer too few healthy voters would be left.
+    /// Removing the store's peer would leave too few healthy voters.
     Needed,
-    /// The border to it stays: the edge of a keyspace, or a gap.
+    /// The boundary to the region is the edge of a keyspace, or a gap.
     Border,
-    /// The region is not small.
+    /// The region is too large to merge.
     NotSmall,
-    /// Both together are not small.
+    /// The two regions are too large together.
     TooLarge,
-    /// Stores would split both together again, for their size or their load.
+    /// The stores would split the merged region again because of its size or load.
     WouldBeSplit,
-    /// The region was cut lately.
+    /// The region was split recently.
     CutLately,
     /// The region is hot.
     Hot,
-    /// It has not exactly what it wants, all of it healthy and left to the rules.
+    /// The region does not have exactly its configured replicas, has an unhealthy one, or is not
+    /// currently under the rules' control.
     NotSettled,
-    /// Enough merges are under way on one of the stores.
+    /// One of the stores has reached its limit of concurrent merges.
     EnoughMerges,
 }
 
@@ -235,7 +237,7 @@ impl fmt::Display for Why {
             Why::NotUp => f.write_str("not up"),
             Why::Unreachable => f.write_str("other stores cannot reach it"),
             Why::Busy => f.write_str("busy"),
-            Why::Avoided => f.write_str("did not get on with it a while ago"),
+            Why::Avoided => f.write_str("an operator recently got stuck on it"),
             Why::NoSpace => f.write_str("no space on its disk"),
             Why::EnoughAdditions => f.write_str("enough peers are being added to it"),
             Why::Slow(score) => {
@@ -244,17 +246,17 @@ impl fmt::Display for Why {
                     "enough peers are being added to it while it is slow: {score} of 100"
                 )
             }
-            Why::NotSteady => f.write_str("not heard long enough"),
-            Why::NotCurrent => f.write_str("its peer is no voter that is caught up"),
+            Why::NotSteady => f.write_str("not up for long enough"),
+            Why::NotCurrent => f.write_str("its peer is not a caught-up voter"),
             Why::Stalled => f.write_str("its disk is stalled"),
-            Why::Evicted => f.write_str("is to lead nothing"),
+            Why::Evicted => f.write_str("its leaders are evicted"),
             Why::Isolation => f.write_str("too close to other replicas"),
             Why::Needed => f.write_str("its peer is needed"),
             Why::Border => f.write_str("the border stays"),
             Why::NotSmall => f.write_str("not small"),
             Why::TooLarge => f.write_str("too large together"),
             Why::WouldBeSplit => f.write_str("would be split again"),
-            Why::CutLately => f.write_str("cut lately"),
+            Why::CutLately => f.write_str("split recently"),
             Why::Hot => f.write_str("hot"),
             Why::NotSettled => f.write_str("not settled"),
             Why::EnoughMerges => f.write_str("enough merges on its stores"),

@@ -1,14 +1,21 @@
-//! The replica checker: every region reaches its replica count and keeps it.
+//! The replica checker. It brings every region to its replica count and keeps it there.
 //!
-//! In this order, the first that applies: finish a learner; remove a learner nobody wants; add a
-//! missing voter; remove a voter too many; replace a voter on a store that is down or leaving, that
-//! is damaged, or that its leader has not heard of for as long as a store may be silent. New peers go to
-//! the store that is the farthest from the other replicas, among those to the one with the fewest regions,
-//! and only to stores that are heard and that the others reach: one that has merely joined gets nothing.
+//! The first applicable action is taken:
 //!
-//! A damaged peer never comes back under its id and is never mended in place (D6): its successor
-//! is built elsewhere, or, if every other store has a peer already, it is removed first, and the
-//! store gets a new peer under a new id.
+//! 1. Promote a learner.
+//! 2. Remove a learner that is not needed.
+//! 3. Add a missing voter.
+//! 4. Remove a surplus voter.
+//! 5. Replace a voter that is on a down or draining store, is damaged, or has not responded to its
+//!    leader for as long as a store may be silent.
+//!
+//! A new peer goes to the store farthest from the other replicas, and among those to the one with
+//! the fewest regions. That store must send heartbeats and be reachable from the others; a store
+//! that has only registered gets no peers.
+//!
+//! A damaged peer is never repaired in place and never returns under its id (D6). Its replacement
+//! is built on another store. If every other store already has a peer, the damaged one is removed
+//! first, and its store gets a new peer with a new id.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +32,7 @@ use super::{Action, Decision};
 use crate::state::StoreLife;
 use crate::view::{ClusterView, Counts, RegionView, StoreState};
 
-/// Checks every region; at most `room` decisions.
+/// Checks every region and returns at most `room` decisions.
 pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
     let mut checker = Checker::new(cluster);
     let mut decisions = Vec::new();
@@ -53,8 +60,8 @@ pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
     decisions
 }
 
-/// What is known of a region that nothing can be planned for, and, if it only lacks a store to go
-/// to, the stores that cannot take a peer of it.
+/// Returns the facts about a region for which nothing can be planned. If it only lacks a target
+/// store, the reason includes the rejected stores.
 pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Reason> {
     let checker = Checker::new(cluster);
     if region.is_joint() || checker.check(region).is_some() {
@@ -69,7 +76,8 @@ pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Rea
     target.is_none().then_some(reason)
 }
 
-/// Those of some regions that need a new peer which no store can take, each with the stores' reasons.
+/// Returns those of `regions` that need a new peer which no store can take, each with the stores'
+/// reasons.
 pub(crate) fn blocked<'a>(
     cluster: Cluster<'a>,
     regions: impl Iterator<Item = &'a RegionView>,
@@ -98,13 +106,13 @@ pub(crate) fn blocked<'a>(
         })
 }
 
-/// Whether a new peer of the region could go to another store than the one of `learner`.
+/// Returns whether a store other than `learner` could take a new peer of the region.
 pub(super) fn has_alternative(cluster: Cluster<'_>, region: &RegionView, learner: StoreId) -> bool {
     let checker = Checker::new(cluster);
     checker.has_alternative(region, learner)
 }
 
-/// What each store holds, peers included that are on their way to it.
+/// Returns the counts of each store, including the peers that are being added to it.
 fn load(view: &ClusterView) -> BTreeMap<StoreId, Counts> {
     let mut load = view.counts();
     for (id, operator) in view.operators.iter() {
@@ -120,8 +128,8 @@ fn load(view: &ClusterView) -> BTreeMap<StoreId, Counts> {
     load
 }
 
-/// Of a voter: it is healthy, it stays, how close it is to the others, it leads, and the regions
-/// on its store, as less than nothing.
+/// The rank of a voter, lowest removed first: whether it is healthy, whether its store stays, its
+/// distance from the others, whether it leads, and the negated region count of its store.
 type Usefulness = (bool, bool, Reverse<Closeness>, bool, i64);
 
 struct Checker<'a> {
@@ -129,7 +137,7 @@ struct Checker<'a> {
     load: BTreeMap<StoreId, Counts>,
     additions: Additions<'a>,
     locations: Locations<'a>,
-    /// Stores that most others cannot reach.
+    /// Stores that most other stores cannot reach.
     out_of_reach: BTreeSet<StoreId>,
 }
 
@@ -163,7 +171,8 @@ impl<'a> Checker<'a> {
     fn check_learners(&self, region: &RegionView, voter_missing: bool) -> Option<(Action, Reason)> {
         let learner = region.learners().next()?;
         let damaged = self.cluster.is_damaged(region, learner);
-        // Whether a leaving store is silent, too, does not matter: no operator waits for it.
+        // It does not matter whether a draining store is also silent, because no operator waits for
+        // it.
         let store = self.cluster.view.stores.get(&learner.store);
         let stays = store.is_some_and(|store| store.record.life == StoreLife::Serving);
         let leaves = !stays || self.cluster.state(learner.store) == StoreState::Down;
@@ -194,9 +203,9 @@ impl<'a> Checker<'a> {
         Some((Action::AddReplica { to }, reason))
     }
 
-    /// Of several voters too many the least useful goes: first whoever is not healthy, then
-    /// whoever leaves, then the closest to others, then rather a follower, then from the fullest
-    /// store.
+    /// Removes the least useful of the surplus voters. In order of priority, that is one that is
+    /// unhealthy, is on a draining store, is closest to the others, is a follower, or is on the
+    /// fullest store.
     fn remove_extra(&self, region: &RegionView) -> Option<(Action, Reason)> {
         let mut reason = self.reason(region, Rule::ExtraReplica);
         let mut ranked: Vec<(Usefulness, Peer)> = Vec::new();
@@ -215,7 +224,7 @@ impl<'a> Checker<'a> {
             let fewest = -self.regions_on(peer.store);
             ranked.push(((healthy, staying, close, leads, fewest), peer));
         }
-        // Among equals the newest peer goes.
+        // On a tie, remove the newest peer.
         ranked.sort_by_key(|(rank, peer)| (*rank, Reverse(peer.id)));
         let mut ranked = ranked.into_iter();
         let (rank, peer) = ranked.next()?;
@@ -227,7 +236,7 @@ impl<'a> Checker<'a> {
         Some((self.removal(region, peer)?, reason))
     }
 
-    /// A voter on a store that is down or leaving, or damaged, is replaced by one elsewhere.
+    /// Replaces a voter that is damaged or on a down or draining store with one on another store.
     fn replace(&self, region: &RegionView) -> Option<(Action, Reason)> {
         region.voters().find_map(|peer| {
             let rule = self.why_leave(region, peer)?;
@@ -251,10 +260,10 @@ impl<'a> Checker<'a> {
                 Some(Rule::DownReplica)
             }
             StoreState::Offline => Some(Rule::OfflineReplica),
-            // Its peers would be moved even if it came back.
+            // A draining store's peers would be moved even if it reconnected.
             StoreState::Disconnected if self.is_drained(peer.store) => Some(Rule::OfflineReplica),
             _ if self.cluster.is_damaged(region, peer) => Some(Rule::DamagedReplica),
-            // Its store is well, but the region's leader has not heard of it for as long.
+            // The store is alive, but the peer has not responded to its leader for `down_after`.
             _ if self.is_missed(region, peer) => Some(Rule::DownReplica),
             StoreState::Joined | StoreState::Up | StoreState::Disconnected => None,
         }
@@ -270,7 +279,7 @@ impl<'a> Checker<'a> {
         silence.is_some_and(|silence| *silence > self.cluster.settings.down_after())
     }
 
-    /// Whether most others, or the leader of the region, cannot reach the store.
+    /// Returns whether the store is unreachable from most other stores or from the region's leader.
     fn is_out_of_reach(&self, region: &RegionView, store: StoreId) -> bool {
         let from = region.leader.map(|leader| leader.store);
         let is_cut = |from| {
@@ -288,14 +297,15 @@ impl<'a> Checker<'a> {
         stores.any(|store| self.reject(region, leaving, *store).is_none())
     }
 
-    /// The first voter that has to be replaced.
+    /// Returns the first voter that must be replaced.
     fn leaving(&self, region: &RegionView) -> Option<Peer> {
         let mut voters = region.voters();
         voters.find(|peer| self.why_leave(region, *peer).is_some())
     }
 
-    /// A damaged voter goes first, and its store gets another one afterwards: only where no other
-    /// store could take a peer, and most of the voters wanted stay and are healthy.
+    /// Removes a damaged voter first, so that its store can take a new peer afterwards. Applies
+    /// only if no other store could take one and a majority of the configured voters remain
+    /// healthy.
     fn make_room(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let mut stores = self.cluster.view.stores.keys();
         let elsewhere = stores.any(|store| {
@@ -330,8 +340,9 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// The store for a new peer, `leaving` apart: rather one on which no operator of the region failed
-    /// to get on lately, then the farthest from the others, then the one with the fewest regions.
+    /// Chooses the store for a new peer, ignoring the peer `leaving`. Prefers a store on which no
+    /// operator of the region got stuck recently, then the farthest from the other replicas, then
+    /// the one with the fewest regions.
     fn choose_target(
         &self,
         region: &RegionView,
@@ -370,7 +381,7 @@ impl<'a> Checker<'a> {
         Some(chosen)
     }
 
-    /// How close a peer on the store would be to the others, but for the one that leaves.
+    /// Returns how close a peer on `store` would be to all peers except `leaving`.
     fn closeness(&self, region: &RegionView, leaving: Option<Peer>, store: StoreId) -> Closeness {
         self.locations.closeness(store, staying(region, leaving))
     }
@@ -398,7 +409,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Counts a decision of this plan, so that the next ones see its effect.
+    /// Accounts for a decision of this plan, so that later decisions see its effect.
     fn note(&mut self, action: &Action) {
         if let Action::AddReplica { to } | Action::ReplaceReplica { to, .. } = action {
             self.additions.add(*to);
@@ -429,7 +440,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// All peers but the one that leaves.
+/// Returns all peers except `leaving`.
 fn staying(region: &RegionView, leaving: Option<Peer>) -> impl Iterator<Item = Peer> {
     let peers = region.region.peers.iter().copied();
     peers.filter(move |peer| leaving.is_none_or(|leaving| leaving.id != peer.id))

@@ -1,4 +1,4 @@
-//! What no rule and no operator may do: take a region the voters it needs (M10).
+//! Safety checks that keep rules and operators from removing voters that a region needs (M10).
 
 use tinykv_raft::PeerId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
@@ -7,29 +7,30 @@ use super::cluster::Cluster;
 use crate::view::{RegionView, StoreState};
 
 impl Cluster<'_> {
-    /// Whether a voter answers, is caught up, and lives on a store that is heard.
+    /// Returns whether a peer is a responsive, caught-up voter on a live store.
     pub(super) fn is_healthy(self, region: &RegionView, peer: Peer) -> bool {
         peer.role == PeerRole::Voter && self.is_well(region, peer)
     }
 
-    /// Whether the store has a voter that could take over the lead.
+    /// Returns whether the store has a voter that could become the leader.
     pub(super) fn may_lead(self, region: &RegionView, store: StoreId) -> bool {
         let peer = region.region.peer_on(store);
         peer.is_some_and(|peer| self.is_healthy(region, peer))
     }
 
-    /// As [`Cluster::is_healthy`], whether the peer votes or not.
+    /// Like [`Cluster::is_healthy`], but also accepts peers that are not voters.
     fn is_well(self, region: &RegionView, peer: Peer) -> bool {
         let heard = matches!(self.state(peer.store), StoreState::Up | StoreState::Offline);
         heard && region.is_current(peer.id) && !self.is_damaged(region, peer)
     }
 
-    /// Whether all voters of a region are healthy and one of them is known to lead.
+    /// Returns whether all voters of a region are healthy and its leader is known.
     pub(crate) fn all_healthy(self, region: &RegionView) -> bool {
         region.leader.is_some() && region.voters().all(|voter| self.is_healthy(region, voter))
     }
 
-    /// Whether the region has exactly what it wants, all of it healthy, and nobody is at work on it.
+    /// Returns whether the region has exactly its configured replicas, all healthy, and no running
+    /// operator.
     pub(crate) fn is_settled(self, region: &RegionView) -> bool {
         !self.view.operators.contains_key(&region.region.id)
             && !region.is_joint()
@@ -39,14 +40,13 @@ impl Cluster<'_> {
             && !self.is_left_alone(region)
     }
 
-    /// The first peer of the region that its store reported as damaged, be it a voter or a learner
-    /// (D6).
+    /// Returns the region's first voter or learner that its store reported as damaged (D6).
     pub(crate) fn first_damaged(self, region: &RegionView) -> Option<Peer> {
         let mut peers = region.region.peers.iter().copied();
         peers.find(|peer| self.is_damaged(region, *peer))
     }
 
-    /// Whether the store reported the peer as damaged (D6).
+    /// Returns whether the store reported the peer as damaged (D6).
     pub(super) fn is_damaged(self, region: &RegionView, peer: Peer) -> bool {
         self.view
             .stores
@@ -55,7 +55,8 @@ impl Cluster<'_> {
             .is_some_and(|damaged| *damaged == peer.id)
     }
 
-    /// Whether the voters that remain without `peer` have a healthy majority. A learner may always go.
+    /// Returns whether the voters have a healthy majority without `peer`. A learner can always be
+    /// removed.
     pub(super) fn may_remove(self, region: &RegionView, peer: PeerId) -> bool {
         if region.learners().any(|learner| learner.id == peer) {
             return true;
@@ -64,14 +65,14 @@ impl Cluster<'_> {
         self.are_enough(region, &remaining)
     }
 
-    /// Whether the voters have a healthy majority when `new` has taken the place of `old`.
+    /// Returns whether the voters have a healthy majority after `new` replaces `old`.
     pub(super) fn may_exchange(self, region: &RegionView, new: Peer, old: PeerId) -> bool {
         let staying = region.voters().filter(|voter| voter.id != old);
         let voters: Vec<Peer> = staying.chain([new]).collect();
         self.are_enough(region, &voters)
     }
 
-    /// Whether most of those who will vote are well.
+    /// Returns whether a majority of the future `voters` are healthy.
     fn are_enough(self, region: &RegionView, voters: &[Peer]) -> bool {
         let well = voters
             .iter()

@@ -1,9 +1,9 @@
-//! What both kinds of balance have in common: which stores may give and take, and who gives to
-//! whom next.
+//! Logic shared by the balancers: the eligible stores, and the choice of the next source and
+//! target.
 //!
-//! Something countable (leaders, regions) goes one at a time from the store with the most to a
-//! store with the fewest, and only while the difference is above a tolerance (hysteresis). Stores
-//! take part that are up, heard without a gap for `leader_settle`, and neither busy nor going down.
+//! Leaders or regions move one at a time from the store with the most to a store with the fewest,
+//! and only while the difference exceeds a tolerance (hysteresis). A store is eligible if it is up,
+//! has sent heartbeats without a gap for `leader_settle`, and is neither busy nor shutting down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::step::Step;
 use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
 use crate::view::{ClusterView, Counts, StoreState, StoreStats};
 
-/// A store silent for longer than this, two heartbeats and a little, neither gives nor takes: who
-/// sends a leader to a store that just died stops a healthy region.
+/// A store that is silent for longer than this, just over two heartbeats, is excluded from
+/// balancing. Transferring a leader to a store that has just died would stall a healthy region.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * STORE_HEARTBEAT_INTERVAL_MS as u64 + 200);
 
-/// Decisions of `next` until it has none, at most `room`, and with those of the rule that are
-/// under way at most `max`.
+/// Collects decisions from `next` until it returns `None`. Takes at most `room`, and at most `max`
+/// including the rule's running operators.
 pub(super) fn gather(
     cluster: Cluster<'_>,
     rule: Rule,
@@ -40,14 +40,14 @@ pub(super) fn gather(
     std::iter::from_fn(next).take(room).collect()
 }
 
-/// Peers that are being added to each store, and how many may be.
+/// The number of peers being added to each store, checked against each store's limit.
 pub(super) struct Additions<'a> {
     cluster: Cluster<'a>,
     counts: BTreeMap<StoreId, u32>,
 }
 
 impl<'a> Additions<'a> {
-    /// By what running operators have not done yet.
+    /// Counts the additions that running operators have yet to complete.
     pub(super) fn new(cluster: Cluster<'a>) -> Additions<'a> {
         let counts = BTreeMap::new();
         let mut additions = Additions { cluster, counts };
@@ -64,17 +64,17 @@ impl<'a> Additions<'a> {
         additions
     }
 
-    /// One more.
+    /// Counts one more addition to the store.
     pub(super) fn add(&mut self, store: StoreId) {
         *self.counts.entry(store).or_default() += 1;
     }
 
-    /// Whether the store gets no more at once.
+    /// Returns whether the store has reached its limit of concurrent additions.
     pub(super) fn are_enough(&self, store: StoreId) -> bool {
         self.why_enough(store).is_some()
     }
 
-    /// Why a store that gets so many peers gets no more at once, if that is so.
+    /// Returns the reason if the store has reached its limit of concurrent additions.
     pub(super) fn why_enough(&self, store: StoreId) -> Option<Why> {
         let additions = self.counts.get(&store).copied().unwrap_or_default();
         let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
@@ -86,7 +86,8 @@ impl<'a> Additions<'a> {
     }
 }
 
-/// Why a store takes nothing new, by what it says of itself.
+/// Returns the reason why a store cannot take new peers or leaders, according to its own
+/// statistics.
 pub(super) fn why_occupied(stats: &StoreStats) -> Option<Why> {
     if stats.is_out_of_space {
         Some(Why::NoSpace)
@@ -99,24 +100,24 @@ pub(super) fn why_occupied(stats: &StoreStats) -> Option<Why> {
     }
 }
 
-/// A store and what it has.
+/// A store with its count or load.
 pub(super) type Weighed = (StoreId, u32);
 
-/// What each store has that may give or take, as it will be after what is planned.
+/// The count or load of each eligible store, including the effect of planned decisions.
 pub(super) struct Scales {
-    /// What each has.
+    /// The count or load of each eligible store.
     pub(super) counts: BTreeMap<StoreId, u32>,
-    /// Stores that were left out, and why.
+    /// The ineligible stores, each with its reason.
     pub(super) excluded: Vec<Loser>,
 }
 
 impl Scales {
-    /// Weighs all stores; `count` is what is made even.
+    /// Measures all stores. `count` selects the quantity to balance.
     pub(super) fn new(cluster: Cluster<'_>, count: impl Fn(&Counts) -> u32) -> Scales {
         Scales::of(cluster, &cluster.view.counts(), count)
     }
 
-    /// Weighs what is `held` on each store.
+    /// Measures all stores by the counts in `held`.
     pub(super) fn of(
         cluster: Cluster<'_>,
         held: &BTreeMap<StoreId, Counts>,
@@ -155,8 +156,8 @@ impl Scales {
         scales
     }
 
-    /// Leaders per store, as they will be after the transfers under way. A store that is to lead
-    /// nothing is left out.
+    /// Counts the leaders per store as they will be once the running transfers finish. Stores whose
+    /// leaders are being evicted are excluded.
     pub(super) fn of_leaders(cluster: Cluster<'_>) -> Scales {
         let mut scales = Scales::new(cluster, |held| held.leaders);
         scales.exclude_evicted(cluster.view);
@@ -166,7 +167,7 @@ impl Scales {
         scales
     }
 
-    /// Leaves out the stores that are to lead nothing.
+    /// Excludes the stores whose leaders are being evicted.
     pub(super) fn exclude_evicted(&mut self, view: &ClusterView) {
         for store in &view.evicted {
             if self.counts.remove(store).is_some() {
@@ -176,7 +177,7 @@ impl Scales {
         }
     }
 
-    /// Counts what the steps not done yet will make of the leaders.
+    /// Applies the effect of the remaining `steps` to the leader counts.
     pub(super) fn foresee_leaders(&mut self, view: &ClusterView, id: GroupId, steps: &[Step]) {
         for step in steps {
             if let Step::TransferLeader { to, .. } = step {
@@ -188,7 +189,7 @@ impl Scales {
         }
     }
 
-    /// Counts what the steps not done yet will make of the peers.
+    /// Applies the effect of the remaining `steps` to the peer counts.
     pub(super) fn foresee_peers(&mut self, view: &ClusterView, id: GroupId, steps: &[Step]) {
         let there = |peer| {
             let region = view.regions.get(&id);
@@ -215,8 +216,8 @@ impl Scales {
         }
     }
 
-    /// Who could give to whom, best first: from the store with the most, to the store with the
-    /// fewest, among those that differ by more than `tolerance`.
+    /// Returns the pairs of source and target that differ by more than `tolerance`. The fullest
+    /// source and the emptiest target come first.
     pub(super) fn pairs(&self, tolerance: u32) -> Vec<(Weighed, Weighed)> {
         let mut donors: Vec<Weighed> = self.counts.iter().map(|(s, n)| (*s, *n)).collect();
         donors.sort_by_key(|(store, count)| (std::cmp::Reverse(*count), *store));
@@ -229,28 +230,28 @@ impl Scales {
         donors.iter().copied().flat_map(uneven).collect()
     }
 
-    /// What a store has on average.
+    /// Returns the average over the eligible stores.
     pub(super) fn average(&self) -> u32 {
         let total: u32 = self.counts.values().sum();
         total / u32::try_from(self.counts.len().max(1)).unwrap_or(u32::MAX)
     }
 
-    /// One more on the store, if it takes part.
+    /// Increments the store's count, if the store is eligible.
     pub(super) fn add(&mut self, store: StoreId) {
         if let Some(count) = self.counts.get_mut(&store) {
             *count += 1;
         }
     }
 
-    /// One less on the store, if it takes part.
+    /// Decrements the store's count, if the store is eligible.
     pub(super) fn remove(&mut self, store: StoreId) {
         if let Some(count) = self.counts.get_mut(&store) {
             *count = count.saturating_sub(1);
         }
     }
 
-    /// The losers of a choice: those left out, and all others but these two with what `why` says
-    /// of them.
+    /// Returns the stores that were not chosen: the ineligible ones, and all others except `from`
+    /// and `to`, with the reason that `why` gives.
     pub(super) fn losers(
         &self,
         from: StoreId,

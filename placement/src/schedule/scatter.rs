@@ -1,11 +1,11 @@
-//! Scatter: the regions of a set are spread over the stores, their peers and their leaders, each
-//! kind as even as if there were no other regions.
+//! Scatters a set of regions: spreads their peers and their leaders evenly over the stores,
+//! ignoring all other regions.
 //!
-//! Asked for by hand, before a load or after one came in: neighbours are often on the same stores
-//! and led from the same one. First peers move, from the store with the most of the set to those
-//! with the fewest, then leaders; only while two stores differ by more than one, and never closer
-//! to other replicas. A region that has had [`SCATTERS_MAX`] operators rests, so that this ends
-//! whatever else is going on.
+//! An administrator requests this before or after a bulk load, because adjacent regions often share
+//! their stores and their leader's store. Peers move first, from the store with the most peers of
+//! the set to those with the fewest, and then leaders. A move happens only while two stores differ
+//! by more than one, and never brings a replica closer to the others. A region gets at most
+//! [`SCATTERS_MAX`] operators, so scattering ends regardless of other activity.
 
 use std::collections::BTreeSet;
 
@@ -19,16 +19,16 @@ use super::scales::{Additions, Scales, Weighed, gather};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
-/// Operators that one request to scatter a region may come to.
+/// Maximum number of operators per region for one scatter request.
 pub const SCATTERS_MAX: u32 = 8;
 
-/// Moves and transfers for this at once in the whole cluster.
+/// Maximum number of concurrent scatter moves and transfers in the cluster.
 const OPERATORS_MAX: usize = 8;
 
-/// The difference between two stores that is left alone.
+/// The tolerated difference between two stores.
 const TOLERANCE: u32 = 1;
 
-/// Plans moves and transfers; at most `room`, and none for regions that `planned` is about.
+/// Plans at most `room` moves and transfers, skipping the regions in `planned`.
 pub(super) fn scatter(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     if cluster.view.scattering.is_empty() {
         return Vec::new();
@@ -42,14 +42,14 @@ pub(super) fn scatter(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
 struct Scatterer<'a> {
     cluster: Cluster<'a>,
     locations: Locations<'a>,
-    /// Regions of the set per store.
+    /// Number of the set's peers per store.
     peers: Scales,
-    /// Of those, the ones led from it.
+    /// Number of the set's leaders per store.
     leaders: Scales,
     additions: Additions<'a>,
-    /// Regions of the set that something can be done to.
+    /// The regions of the set that are eligible for a move.
     free: Vec<&'a RegionView>,
-    /// Regions that this plan is about already.
+    /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
 }
 
@@ -80,7 +80,7 @@ impl<'a> Scatterer<'a> {
         }
     }
 
-    /// The next move of a peer that makes the set more even, if any.
+    /// Returns the next peer move that spreads the set more evenly, if any.
     fn next_move(&mut self) -> Option<Decision> {
         let (from, to, (region, peer)) = self
             .peers
@@ -108,7 +108,7 @@ impl<'a> Scatterer<'a> {
         Some(decision(region, action, from, to, names, losers))
     }
 
-    /// The next transfer that makes the set more even, if any.
+    /// Returns the next leader transfer that spreads the set more evenly, if any.
     fn next_transfer(&mut self) -> Option<Decision> {
         let (from, to, region) = self
             .leaders

@@ -7,12 +7,12 @@ use super::Step;
 use super::scales::Scales;
 use crate::view::ClusterView;
 
-/// See the module. Operators under way count as done.
+/// The counts of each store before and after a decision. Running operators count as completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scores {
-    /// `regions` or `leaders`.
+    /// The counted quantity: `regions` or `leaders`.
     pub measure: &'static str,
-    /// Each store, before and after.
+    /// Each store with its count before and after.
     pub stores: Vec<(StoreId, u32, u32)>,
 }
 

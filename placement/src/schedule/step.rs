@@ -1,11 +1,14 @@
-//! Steps of operators: when one is done, and what to tell the leader of the region until it is.
+//! Operator steps: the completion condition of each, and the order sent to the region's leader
+//! until it holds.
 //!
-//! A step is done when the region looks as it should, whoever brought that about. What does not
-//! fit (a store that has another peer, a voter that is needed) ends the operator with a [`Cause`].
+//! A step is done when the region is in the desired state, regardless of the cause. A conflict,
+//! such as another peer on the store or a voter that is still needed, ends the operator with a
+//! [`Cause`].
 //!
-//! Nothing is ordered while a region is in a joint configuration, whoever began that: its leader
-//! leaves it by itself as soon as it is in force, and so does the next leader if that one dies
-//! (M11). What an operator that ends early leaves, a learner at most, the rules remove.
+//! No order is sent while a region is in a joint configuration, regardless of its origin. The
+//! leader leaves that configuration on its own as soon as it takes effect, and so does the next
+//! leader after a failure (M11). An operator that ends early leaves at most a learner behind, which
+//! the rules remove.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,65 +22,68 @@ use super::merging::Merge;
 use super::order::{Cause, Change, Ending, Order, Progress};
 use crate::view::{ClusterView, RegionView};
 
-/// A transfer or a change of membership without data takes no longer than this.
+/// Timeout for a leader transfer or a membership change that copies no data.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
-/// A learner gets this long to catch up, and a second more for every [`LEARNER_BYTES_PER_SECOND`].
+/// Timeout for a learner to catch up. It is extended by one second per [`LEARNER_BYTES_PER_SECOND`]
+/// of region size.
 const LEARNER_TIME_MAX: Duration = Duration::from_secs(60);
-/// What a snapshot makes even on a slow disk.
+/// The snapshot throughput that even a slow disk achieves.
 const LEARNER_BYTES_PER_SECOND: u64 = 1 << 20;
-/// A split gets this long: its leader looks for keys, asks for ids, and applies it.
+/// Timeout for a split, in which the leader finds the keys, requests ids and applies the split.
 const SPLIT_TIME_MAX: Duration = Duration::from_secs(30);
-/// So does a merge: stores take back what is not done within some seconds.
+/// Timeout for a merge. Stores roll back a merge that does not complete within a few seconds.
 const MERGE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// One step. Each is done when the region looks as it should, whoever brought that about.
+/// One step of an operator. It is done when the region is in the desired state, regardless of the
+/// cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The peer is a learner (or more) on the store and caught up.
+    /// Adds a learner on the store. Done when the peer exists, in any role, and has caught up.
     AddLearner {
         /// The new peer.
         peer: PeerId,
-        /// Where.
+        /// The store for the new peer.
         store: StoreId,
     },
-    /// The learner is caught up and votes.
+    /// Promotes a learner once it has caught up.
     Promote {
-        /// Which.
+        /// The learner to promote.
         peer: PeerId,
-        /// Where it is.
+        /// The learner's store.
         store: StoreId,
     },
-    /// In one joint change the learner `new`, caught up, becomes a voter and the voter `old` leaves
-    /// (Raft §4.3): the region never needs a larger majority, nor has fewer voters. If `old` leads,
-    /// another voter takes over first, if there is one.
+    /// Promotes the caught-up learner `new` and removes the voter `old` in one joint change (Raft
+    /// §4.3). The region thus never needs a larger majority and never has fewer voters. If `old` is
+    /// the leader, leadership first moves to another voter, if there is one.
     Exchange {
-        /// Who takes over.
+        /// The peer to promote.
         new: Peer,
-        /// Who goes.
+        /// The peer to remove.
         old: Peer,
     },
-    /// The peer is gone. If it leads, another voter takes over first.
+    /// Removes a peer. If it is the leader, leadership first moves to another voter.
     Remove {
-        /// Which.
+        /// The peer to remove.
         peer: PeerId,
-        /// Where it is.
+        /// The peer's store.
         store: StoreId,
     },
-    /// A peer on this store leads.
+    /// Transfers leadership to the peer on a store.
     TransferLeader {
-        /// Where.
+        /// The store of the new leader.
         to: StoreId,
-        /// The peer there.
+        /// The new leader.
         peer: PeerId,
     },
-    /// The version of the region has risen, and a region begins at each of the keys.
+    /// Splits the region. Done when its version has increased and a region starts at each key.
     Split {
-        /// The version it had.
+        /// The region's version before the split.
         version: u64,
-        /// Strictly inside, ascending; empty: in the middle, as the leader finds.
+        /// Keys strictly inside the region, in ascending order. If empty, the leader splits in the
+        /// middle.
         keys: Vec<Bytes>,
     },
-    /// The region is a part of its neighbour.
+    /// Merges the region into its neighbour.
     Merge(Merge),
 }
 
@@ -91,7 +97,7 @@ impl Step {
                 .region
                 .peer(*peer)
                 .is_some_and(|known| known.role == PeerRole::Voter),
-            // An old peer that votes still is left to the removal.
+            // If the old peer is still a voter, the removal step handles it.
             Step::Exchange { new, .. } => {
                 let known = region.region.peer(new.id);
                 !region.is_joint() && known.is_some_and(|known| known.role == PeerRole::Voter)
@@ -107,7 +113,7 @@ impl Step {
         }
     }
 
-    /// The store whose new peer has to catch up for this step.
+    /// Returns the store whose new peer must catch up for this step.
     pub(super) fn newcomer(&self) -> Option<StoreId> {
         match self {
             Step::AddLearner { store, .. } | Step::Promote { store, .. } => Some(*store),
@@ -131,7 +137,7 @@ impl Step {
         }
     }
 
-    /// What to tell the leader so that this step gets done.
+    /// Returns the order for the leader that completes this step, or waits or cancels.
     pub(super) fn order(&self, cluster: Cluster<'_>, region: &RegionView) -> Progress {
         let Some(leader) = region.leader else {
             return Progress::Wait;
@@ -167,11 +173,11 @@ impl Step {
                 let Some(there) = region.region.peer(*peer) else {
                     return Progress::Wait;
                 };
-                // Asked again cluster.now, with what is known cluster.now (M10).
+                // Check again at send time, against the current view (M10).
                 if !cluster.may_remove(region, *peer) {
                     return cancelled(Cause::PeerNeeded { peer: *peer });
                 }
-                // A leader cannot remove itself: whoever can takes over first.
+                // A leader cannot remove itself, so transfer leadership to a healthy voter first.
                 if leader.id == *peer {
                     match successor(cluster, region, *peer) {
                         Some(successor) => Change::TransferLeader(successor),
@@ -189,7 +195,7 @@ impl Step {
                 if region.region.epoch.version > *version {
                     return after_split(cluster.view, *version, keys);
                 }
-                // First things first: the rule that replaces it waits for this operator to end.
+                // The repair takes priority, and its rule cannot run until this operator ends.
                 if let Some(damaged) = cluster.first_damaged(region) {
                     return cancelled(Cause::PeerDamaged { peer: damaged.id });
                 }
@@ -211,7 +217,7 @@ impl Step {
         })
     }
 
-    /// The peer that has to catch up for this step and never will, because it is damaged.
+    /// Returns the peer that must catch up for this step, if it is damaged and so never will.
     fn waits_for_damaged(&self, cluster: Cluster<'_>, region: &RegionView) -> Option<PeerId> {
         let peer = match self {
             Step::AddLearner { peer, .. } | Step::Promote { peer, .. } => *peer,
@@ -226,7 +232,8 @@ impl Step {
     }
 }
 
-/// What to order so that `new` votes and `old` is gone; nothing while `new` is not caught up.
+/// Returns the next change toward promoting `new` and removing `old`, or `None` until `new` has
+/// caught up.
 fn exchange(
     cluster: Cluster<'_>,
     region: &RegionView,
@@ -243,7 +250,7 @@ fn exchange(
     if there.is_none_or(|there| there.role != PeerRole::Voter) {
         return Ok(Some(Change::Promote(new)));
     }
-    // Asked cluster.now, with what is known cluster.now (M10).
+    // Check at send time, against the current view (M10).
     if !cluster.may_exchange(region, learner, old.id) {
         return Err(Cause::PeerNeeded { peer: old.id });
     }
@@ -251,7 +258,8 @@ fn exchange(
     let successor = successor(cluster, region, old.id).filter(|_| leads);
     Ok(Some(match successor {
         Some(successor) => Change::TransferLeader(successor),
-        // A leader that is alone hands over to the new voter when it leaves the joint state.
+        // A leader that is the only voter transfers leadership to the new voter when it leaves the
+        // joint configuration.
         None => Change::Joint {
             promote: vec![new],
             remove: vec![old],
@@ -259,13 +267,13 @@ fn exchange(
     }))
 }
 
-/// A healthy voter that could lead instead of `peer`.
+/// Returns a healthy voter that could replace `peer` as leader.
 fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<Peer> {
     let healthy = |other: &Peer| other.id != peer && cluster.is_healthy(region, *other);
     region.voters().find(healthy)
 }
 
-/// Whether a region begins at each of the keys.
+/// Returns whether a region starts at each of the keys.
 fn begin_at(view: &ClusterView, keys: &[Bytes]) -> bool {
     let found = view
         .regions
@@ -275,8 +283,8 @@ fn begin_at(view: &ClusterView, keys: &[Bytes]) -> bool {
     found >= keys.len()
 }
 
-/// The region was split and not all parts are known: whoever holds a key now either has not been
-/// heard since, or was made by another split.
+/// Handles a split whose parts are not all known. The region that contains a key either has not
+/// reported since the split, or resulted from a different split.
 fn after_split(view: &ClusterView, version: u64, keys: &[Bytes]) -> Progress {
     let elsewhere = view.regions.values().find(|known| {
         let inside = |key: &Bytes| known.region.start != *key && known.region.contains(key);

@@ -1,4 +1,4 @@
-//! The operators under way, at most one at work on a region: a merge is at work on two.
+//! The running operators. Each region has at most one, and a merge occupies two regions.
 
 use std::collections::BTreeMap;
 
@@ -6,31 +6,31 @@ use tinykv_raft::GroupId;
 
 use super::Operator;
 
-/// Operators by the region whose leader they give orders to. What is asked about a region counts
-/// the merge it is the target of as well.
+/// The running operators, keyed by the region whose leader receives their orders. A lookup by
+/// region also finds a merge that targets it.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
     by_region: BTreeMap<GroupId, Operator>,
-    /// Targets of merges, and the sources their operators stand under.
+    /// Maps the target of each merge to its source, which is the operator's key.
     targets: BTreeMap<GroupId, GroupId>,
 }
 
 impl Operators {
-    /// The operator at work on a region.
+    /// Returns the operator running on a region.
     pub fn get(&self, region: &GroupId) -> Option<&Operator> {
         let under = self.targets.get(region).unwrap_or(region);
         self.by_region.get(under)
     }
 
-    /// Whether an operator is at work on a region.
+    /// Returns whether an operator is running on a region.
     pub fn contains_key(&self, region: &GroupId) -> bool {
         self.get(region).is_some()
     }
 
-    /// Takes up an operator, and again after [`Operators::take`].
+    /// Inserts a new operator, or reinserts one after [`Operators::take`].
     ///
     /// # Panics
-    /// If another one is at work on one of its regions.
+    /// If another operator is running on one of its regions.
     pub fn begin(&mut self, operator: Operator) {
         let source = operator.region;
         if let Some(target) = operator.action.target() {
@@ -41,7 +41,7 @@ impl Operators {
         assert!(before.is_none(), "{source} is busy with {before:?}");
     }
 
-    /// Hands out the operator that gives orders to the leader of this region.
+    /// Removes and returns the operator that sends orders to this region's leader.
     pub fn take(&mut self, region: GroupId) -> Option<Operator> {
         let operator = self.by_region.remove(&region)?;
         if let Some(target) = operator.action.target() {
@@ -50,28 +50,28 @@ impl Operators {
         Some(operator)
     }
 
-    /// All of them, by region.
+    /// Returns all operators, ordered by region.
     pub fn values(&self) -> impl Iterator<Item = &Operator> {
         self.by_region.values()
     }
 
-    /// All of them, with their regions.
+    /// Returns all operators with their regions.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &Operator)> {
         self.by_region.iter()
     }
 
-    /// The regions that an operator is at work on.
+    /// Returns the regions on which an operator is running.
     pub fn regions(&self) -> impl Iterator<Item = GroupId> {
         let sources = self.by_region.keys();
         sources.chain(self.targets.keys()).copied()
     }
 
-    /// How many operators there are.
+    /// Returns the number of operators.
     pub fn len(&self) -> usize {
         self.by_region.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether no operator is running.
     pub fn is_empty(&self) -> bool {
         self.by_region.is_empty()
     }

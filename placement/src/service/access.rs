@@ -14,7 +14,7 @@ use super::Service;
 use super::audit::Line;
 use crate::state::{Command, POLICY_FROM, Reply};
 
-/// Steps of one change.
+/// Maximum number of steps in one policy change.
 const STEPS_MAX: usize = 1024;
 
 #[tonic::async_trait]
@@ -30,7 +30,8 @@ impl Access for Service {
         let encoded = match request.get_ref().known_revision {
             Some(known) if known >= policy.revision => Vec::new(),
             _ if session.is_process() => policy.encode(),
-            // A store that got no hashes would keep this revision without them.
+            // Send no policy, because a store would otherwise keep this revision without its
+            // password hashes.
             _ if request
                 .get_ref()
                 .header
@@ -91,7 +92,7 @@ impl Access for Service {
 }
 
 impl Service {
-    /// The policy in force, by which the session is judged from here on.
+    /// Returns the current policy, and applies it to the session's further checks.
     async fn current_policy(&self, session: &Session) -> Result<Arc<Policy>, Status> {
         self.lead().await?;
         let policy = self.group().state().read().policy();
@@ -126,7 +127,7 @@ impl Service {
             ));
         }
         let next = Arc::new(next);
-        // UNAVAILABLE would make the client send the change again.
+        // Return UNKNOWN, because UNAVAILABLE would make the client resend the change.
         let reply = self.execute(&Command::SetPolicy(Arc::clone(&next))).await;
         if let Reply::Refused(refusal) =
             reply.map_err(|status| Status::unknown(status.message()))?

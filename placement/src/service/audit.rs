@@ -1,4 +1,4 @@
-//! Which calls of operators change something, and their lines in the audit log.
+//! Audit logging for administrative calls that change the cluster.
 
 use tinykv_node::security::Session;
 use tinykv_proto::{pdpb, placement};
@@ -8,14 +8,14 @@ use tonic::{Request, Response, Status};
 pub(super) trait Audited {
     type Response;
 
-    /// The change that it asks for; `None` if it only looks.
+    /// Describes the requested change, or returns `None` for a read-only request.
     fn change(&self) -> Option<String>;
 
-    /// Why the change was refused.
+    /// Returns the error message if the change was rejected.
     fn error(response: &Self::Response) -> Option<&str>;
 }
 
-/// Answers a call, and records its change with the outcome.
+/// Handles a call, and logs its change with the outcome.
 pub(super) async fn audited<R: Audited, F>(
     request: Request<R>,
     answer: impl FnOnce(R) -> F,
@@ -38,7 +38,8 @@ where
     answered.map(Response::new)
 }
 
-/// The line about one change. It is written when dropped, so a caller that hangs up does not escape it.
+/// The audit log entry for one change. It is written on drop, so a caller cannot avoid it by
+/// disconnecting.
 pub(super) struct Line {
     session: Session,
     change: String,
@@ -66,7 +67,8 @@ impl Drop for Line {
     }
 }
 
-/// Messages have no type in common, but fields. None of these carries a value of a key.
+/// Implements `Audited` for messages that share fields but no type. None of them carries a key's
+/// value.
 macro_rules! audited {
     ($($package:ident::$request:ident => $response:ident, $changes:expr;)*) => {$(
         impl Audited for $package::$request {

@@ -8,10 +8,10 @@ use tonic::Status;
 use super::{Service, failure};
 use crate::state::{BACKUPS_FROM, Backups, Command, State};
 
-/// A scheduled backup that failed is tried again after this time, or after its interval.
+/// Delay before a failed scheduled backup is retried, unless the schedule's interval is shorter.
 const RETRY_MS: u64 = 60_000;
 
-/// Of a URL in bytes, of an error in characters.
+/// Maximum length of a URL in bytes, and of an error message in characters.
 const TEXT_MAX: usize = 2048;
 
 impl Service {

@@ -1,9 +1,11 @@
-//! Who asks, and so in which view bounds are shown (WIRE A1).
+//! Detects the kind of client, which determines the key encoding of region bounds in responses
+//! (WIRE A1).
 //!
-//! Our own clients say it in metadata, stores by their header. Of the others, an empty key or one
-//! that is no valid encoding comes from a raw client without keyspace, and its connection stays
-//! raw for look-ups that carry no key. Known limit: another raw client whose very first look-up on
-//! a connection is a key that happens to be a valid encoding.
+//! TinyKV's clients state their kind in metadata, and stores in the request header. For other
+//! clients, an empty key or one that is not a valid encoding indicates a raw client without a
+//! keyspace. Its connection then stays raw, even for lookups without a key. Known limitation: such
+//! a raw client is misclassified if its first lookup on a connection uses a key that happens to be
+//! a valid encoding.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,10 +15,10 @@ use tinykv_keys::{Asker, memcomparable};
 use tinykv_proto::{ASKER_ENCODED, ASKER_METADATA, ASKER_RAW, pdpb};
 use tonic::Request;
 
-/// Raw connections that are remembered; beyond it the one not heard for the longest is forgotten.
+/// Maximum number of raw connections tracked. At the limit, the least recently used is evicted.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// The connections that have once asked as raw clients do, by their remote address.
+/// The remote addresses of the connections that have been identified as raw clients.
 #[derive(Debug, Default)]
 pub(super) struct ClientKinds {
     raw: Mutex<Remembered>,
@@ -24,15 +26,15 @@ pub(super) struct ClientKinds {
 
 #[derive(Debug, Default)]
 struct Remembered {
-    /// Counts look-ups: a clock for "not heard for the longest".
+    /// Number of lookups so far, used as the clock for LRU eviction.
     count: u64,
     last_heard: BTreeMap<SocketAddr, u64>,
 }
 
-/// What a call tells of its client before its first message.
+/// The information about a client that is available before its first message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
-    /// What the client says of itself.
+    /// The kind that the client states in its metadata.
     named: Option<Asker>,
     address: Option<SocketAddr>,
 }
@@ -53,7 +55,8 @@ impl Caller {
 }
 
 impl ClientKinds {
-    /// In whose view a call is answered. `key` is a key of the request, if it has one.
+    /// Returns the key encoding for a call's response. `key` is a key from the request, if it has
+    /// one.
     pub(super) fn of(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! The leader samples the stores, and makes the events of the dashboard.
+//! Samples the stores on the leader, and builds the dashboard's events.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,17 +23,17 @@ use crate::monitor::INTERVAL;
 use crate::problems::{self, Problem};
 use crate::schedule::{Operator, Speed};
 
-/// How long a store or another member may take to answer.
+/// Timeout for a response from a store or another member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Samples in one event.
+/// Maximum number of samples in one event.
 const SAMPLES_MAX: usize = 60;
 
-/// Operators that ended and are still shown.
+/// Maximum number of ended operators shown.
 const ENDED_MAX: usize = 5;
 
 impl Service {
-    /// Samples the cluster whenever this member leads. Never ends.
+    /// Samples the cluster periodically while this member is the leader. Never returns.
     pub(crate) async fn monitor(self, credentials: Credentials) {
         let mut channels = BTreeMap::new();
         loop {
@@ -45,7 +45,7 @@ impl Service {
         }
     }
 
-    /// A connection to the leader; `None` if this member leads.
+    /// Returns a connection to the leader, or `None` if this member is the leader.
     pub(crate) async fn other_leader(
         &self,
         credentials: &Credentials,
@@ -189,7 +189,7 @@ fn store(status: &StoreStatus) -> Value {
     })
 }
 
-/// Those under way, then the last that ended.
+/// Returns the running operators, followed by the most recently ended ones.
 fn operators(coordinator: &Coordinator, now: Duration) -> Vec<Value> {
     let shown = |it: &Operator, state: &str, time: Duration| {
         json!({

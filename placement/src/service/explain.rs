@@ -1,4 +1,4 @@
-//! `Explain`: the present of a region or a store, and the decisions that led there.
+//! The `Explain` RPC: the current state of a region or a store, and the decisions that led to it.
 
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Service {
         })
     }
 
-    /// Remembers a refused command about a store.
+    /// Records a rejected command for a store.
     pub(super) fn note_refusal(&self, command: &Command, refusal: &Refusal) {
         let (kind, store) = match command {
             Command::SetStoreLife { store, .. } => ("drain", store),
@@ -103,7 +103,7 @@ impl Service {
     }
 }
 
-/// Oldest first.
+/// Returns the decisions about `subject`, oldest first.
 fn decisions(coordinator: &Coordinator, subject: Option<Subject>, now: Duration) -> Vec<Decision> {
     let is_meant = |operator: &Operator| match subject {
         Some(Subject::RegionId(id)) => operator.is_on(GroupId(id)),

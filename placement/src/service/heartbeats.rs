@@ -1,8 +1,9 @@
-//! The stream of region heartbeats: reports come in, orders go out.
+//! The region heartbeat stream, which receives reports and sends orders.
 //!
-//! The stream of answers does all the work while it is polled: it takes whatever is there first, a
-//! heartbeat or an order of the leader loop. So nothing is spawned, and a store that does not read its
-//! orders is not listened to either. When it is dropped the store's leaders become uncertain.
+//! The response stream does all the work while it is polled. It handles a heartbeat or an order
+//! from the leader loop, whichever is ready first. No task is spawned, and the heartbeats of a
+//! store that does not read its orders are not read either. Dropping the stream marks the store's
+//! leaders as uncertain.
 
 use std::sync::Arc;
 
@@ -21,19 +22,19 @@ use crate::leadership::Leadership;
 use crate::schedule::Order;
 use crate::state::Reply;
 
-/// What a store sends on its stream.
+/// A store's stream of region heartbeats.
 type Heartbeats = BoxStream<'static, Result<pdpb::RegionHeartbeatRequest, Status>>;
 
-/// One store's stream.
+/// The state of one store's stream.
 struct Session {
     service: Service,
     leadership: Arc<Leadership>,
     heartbeats: Heartbeats,
-    /// Once the first heartbeat has said whose stream it is.
+    /// Set once the first heartbeat has identified the store.
     open: Option<Open>,
 }
 
-/// A stream that orders are sent on.
+/// A stream that is registered to receive orders.
 struct Open {
     leadership: Arc<Leadership>,
     store: StoreId,
@@ -48,10 +49,10 @@ impl Drop for Open {
 }
 
 impl Service {
-    /// Answers on the stream of a store's heartbeats for as long as this member leads.
+    /// Serves a store's heartbeat stream for as long as this member is the leader.
     ///
     /// # Errors
-    /// UNAVAILABLE if this member does not lead.
+    /// UNAVAILABLE if this member is not the leader.
     pub async fn heartbeat_stream(
         &self,
         heartbeats: Heartbeats,
@@ -65,7 +66,7 @@ impl Service {
         let answers = stream::unfold(Some(session), |session| async {
             let mut session = session?;
             let answer = session.next().await?;
-            // An error is the last thing on a stream.
+            // An error ends the stream.
             let rest = answer.is_ok().then_some(session);
             Some((answer, rest))
         });
@@ -74,7 +75,7 @@ impl Service {
 }
 
 impl Session {
-    /// The next answer; `None` when the store has closed its side.
+    /// Returns the next response, or `None` once the store has closed its side.
     async fn next(&mut self) -> Option<Result<pdpb::RegionHeartbeatResponse, Status>> {
         loop {
             let ended = self.leadership.ended.clone();
@@ -113,7 +114,7 @@ impl Session {
         Ok(response)
     }
 
-    /// An answer if there is something to say: why the heartbeat was not believed.
+    /// Handles a heartbeat. Returns a response only if the heartbeat is rejected.
     async fn on_heartbeat(
         &mut self,
         heartbeat: &pdpb::RegionHeartbeatRequest,
@@ -146,13 +147,13 @@ impl Session {
             other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
         };
         let told = {
-            // Always in this order: state, then coordinator.
+            // Lock order: the state, then the coordinator.
             let state = group.state().read();
             self.leadership
                 .on_region_heartbeat(report, &removed, &state, group.now())
         };
         match told {
-            // Orders come on the stream of whoever leads, which is this one.
+            // Any orders were queued on the stream of the leader's store, which is this stream.
             Ok(()) => Ok(None),
             Err(stale) => {
                 tracing::debug!("heartbeat refused: {stale}");
@@ -177,7 +178,7 @@ impl Session {
 }
 
 impl Service {
-    /// Brings the routes up to what leaders report, through the log if they change.
+    /// Updates the routes from leaders' reports. Proposes a command only if they change.
     pub(super) async fn update_routes(
         &self,
         regions: &[Region],

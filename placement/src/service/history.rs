@@ -1,4 +1,4 @@
-//! How far back transactional keys can be read, as TiKV's clients ask for it, and set it.
+//! RPCs with which TiKV's clients read and set the GC safe point of transactional keys.
 
 use tinykv_proto::{etcdserverpb, pdpb};
 use tonic::{Request, Response, Status};
@@ -6,11 +6,12 @@ use tonic::{Request, Response, Status};
 use super::{Service, refusal, unavailable};
 use crate::state::{Command, HISTORY_FROM, Reply};
 
-/// Where older Go clients look for the safe point, behind a prefix if they use a keyspace. They refuse to read if
-/// they have not found it for 99 seconds.
+/// The key at which older Go clients read the safe point, with a prefix if they use a keyspace.
+/// They refuse to read data if they have not found it for 99 seconds.
 const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 
-/// Under this name Go clients tell how far they collect. It is no hold: that would never end.
+/// The service name under which Go clients report their GC progress. It is not treated as a hold,
+/// which would never expire.
 const COLLECTOR: &str = "gc_worker";
 
 impl Service {
@@ -51,7 +52,8 @@ impl Service {
         })
     }
 
-    /// Holds the history under the name of a service, for some seconds; none let it go.
+    /// Holds the history under a service's name for the given number of seconds. A TTL of 0
+    /// releases the hold.
     pub(super) async fn hold_history(
         &self,
         message: pdpb::UpdateServiceGcSafePointRequest,
@@ -84,7 +86,7 @@ impl Service {
         })
     }
 
-    /// A store has ended all transactions that began before this timestamp.
+    /// Records that a store has resolved all transactions that started before `cleared`.
     pub(super) async fn on_cleared(&self, cleared: u64) {
         if cleared > self.group().state().read().history().cleared {
             let command = Command::ClearHistory { upto: cleared };
@@ -94,7 +96,8 @@ impl Service {
         }
     }
 
-    /// The command that raises the safe point. One from the future would refuse every transaction until then.
+    /// Builds the command that raises the safe point. A safe point in the future is rejected,
+    /// because it would fail every transaction until then.
     async fn raising(&self, safe_point: u64) -> Result<Command, Status> {
         let leadership = self.lead().await?;
         let drawn = self.leader_loop().draw_timestamps(&leadership, 1).await;

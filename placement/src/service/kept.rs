@@ -1,4 +1,5 @@
-//! Prefixes whose keys stay in one region: the operator's call, and what it means for splits.
+//! Kept prefixes, whose keys stay in one region: the administrative RPC, and their effect on
+//! splits.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ fn shown(key: &[u8]) -> RoutingKey {
     RoutingKey::from_stored(key)
 }
 
-/// Regions that hold keys of the prefix.
+/// Returns the ids of the regions that contain keys with the prefix.
 fn regions_of(state: &State, prefix: &[u8]) -> Vec<u64> {
     let routes = state.routes();
     let start = routes.at(prefix).map_or(prefix, |region| &region.start);
@@ -63,21 +64,22 @@ impl Service {
         })
     }
 
-    /// Why a region is not split at keys that an operator names: one would part a kept prefix.
+    /// Returns an error message if one of the manually chosen split keys would divide a kept
+    /// prefix.
     pub(super) fn parted(&self, keys: &[Bytes]) -> Option<String> {
         let state = self.group().state().read();
         let parted =
             |key: &Bytes| Some((key.clone(), state.kept_prefixes().parted_at(key)?.clone()));
         let (key, prefix) = keys.iter().find_map(parted)?;
         Some(format!(
-            "a split at `{}` would part the keys of `{prefix}`, which stay in one region; end that \
-             with `tinykv-ctl region keep --end {prefix}`",
+            "a split at `{}` would divide the keys of `{prefix}`, which stay in one region; end \
+             that with `tinykv-ctl region keep --end {prefix}`",
             shown(&key),
             prefix = shown(&prefix),
         ))
     }
 
-    /// Where a region is split instead of these keys, so that no kept prefix is parted.
+    /// Adjusts a region's split keys so that no kept prefix is divided.
     pub(super) fn split_places(
         &self,
         region: &Region,

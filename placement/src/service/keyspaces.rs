@@ -1,4 +1,4 @@
-//! `keyspacepb.Keyspace`: the keyspace DEFAULT always exists; there are no others yet.
+//! The `keyspacepb.Keyspace` service. The keyspace DEFAULT always exists and is the only one.
 
 use tinykv_proto::keyspacepb;
 use tonic::{Request, Response, Status};

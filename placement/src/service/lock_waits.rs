@@ -1,4 +1,4 @@
-//! Stores report which transactions wait there for locks, and learn of deadlocks.
+//! The RPC with which stores report lock waits and receive detected deadlocks.
 
 use tinykv_proto::{pdpb, placement};
 use tinykv_replica::StoreId;
@@ -8,7 +8,7 @@ use super::stores::check_sender;
 use super::{Service, failure};
 use crate::deadlocks::LockWait;
 
-/// Waits in one report: those beyond are told when others have ended.
+/// Maximum number of waits in one report. A store reports further ones after others have ended.
 const WAITS_MAX: usize = 1_000;
 
 impl Service {

@@ -1,4 +1,4 @@
-//! `tinykv.placement.Members`: what members ask each other outside Raft.
+//! The `tinykv.placement.Members` service, for calls between members outside of Raft.
 
 use tinykv_node::identity::Starts;
 use tinykv_proto::placement;
@@ -79,7 +79,7 @@ impl placement::members_server::Members for Service {
         match self.find_leader().await {
             Some(Leader::Here(leadership)) => {
                 let answer = self.register_here(record, starts, knowledge).await?;
-                // Who has registered may be let in.
+                // A member that has registered can be added to the Raft group.
                 leadership.wake_loop();
                 Ok(Response::new(answer))
             }
@@ -134,7 +134,7 @@ impl Service {
         }
     }
 
-    /// A sentence for a member that may not take part.
+    /// Returns an error message if the member may not participate in the group.
     fn object(&self, record: &MemberRecord) -> Result<Option<String>, Status> {
         let known = self.shared.known_members.incarnation(record.id);
         let group = self.group();

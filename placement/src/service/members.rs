@@ -1,4 +1,4 @@
-//! Who belongs to the placement group.
+//! RPCs that list and change the members of the placement group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +30,9 @@ fn shown(id: PeerId, name: &str, url: String) -> pdpb::Member {
 }
 
 impl Service {
-    /// Any member answers. The leader named is one that says now that it leads; an election is
-    /// waited out, because clients cannot do without a leader in the answer.
+    /// Lists the members and the leader; any member can respond. The listed leader has just
+    /// confirmed its leadership. The call waits for an election to finish, because clients require
+    /// a leader in the response.
     pub(super) async fn get_members(&self) -> Result<pdpb::GetMembersResponse, Status> {
         let id = match self.find_leader().await {
             Some(Leader::Here(_)) => Some(self.leader_loop().member().id),
@@ -55,8 +56,8 @@ impl Service {
         })
     }
 
-    /// The members as clients are told, in order of their ids: those known from the start, and those
-    /// that joined.
+    /// Returns the members as reported to clients, sorted by id: those known at startup and those
+    /// that have joined.
     pub(super) fn members(&self) -> Vec<pdpb::Member> {
         let state = self.group().state().read();
         let first = self.shared.first.iter();
@@ -69,7 +70,7 @@ impl Service {
         members.into_values().collect()
     }
 
-    /// Adds or removes a member, if asked to, and tells how all stand.
+    /// Executes the requested membership change, if any, and returns the status of all members.
     pub(super) async fn steer_members(
         &self,
         message: placement::ChangeMembersRequest,
@@ -104,7 +105,7 @@ impl Service {
         })
     }
 
-    /// The entry that lets a member join, or what is wrong with it.
+    /// Builds the command that invites a new member, or returns a validation error.
     async fn invitation(
         &self,
         leadership: &Leadership,
@@ -135,7 +136,7 @@ impl Service {
         })))
     }
 
-    /// Hands the leadership of the group to a member.
+    /// Transfers the group's leadership to a member.
     async fn transfer_to(&self, member: PeerId) -> Result<(), String> {
         let group = self.group();
         if group.known_leader().leader == Some(member) {
@@ -156,7 +157,7 @@ impl Service {
         }
     }
 
-    /// Why the group could not work without a voter, if so.
+    /// Returns an error message if the group would lose its quorum without `member`.
     async fn why_needed(&self, member: PeerId) -> Option<String> {
         let group = self.group();
         let region = group.region()?;
@@ -164,7 +165,7 @@ impl Service {
         why_needed(&region, member, &status.silent, &status.pending_peers)
     }
 
-    /// How the members stand.
+    /// Returns the status of all members.
     pub(super) async fn standings(&self) -> Vec<placement::MemberStatus> {
         let group = self.group();
         let silent = group.platform().status().await.map(|status| status.silent);
@@ -208,7 +209,7 @@ impl Service {
         members.into_iter().map(status).collect()
     }
 
-    /// Whom a process joins that was added under this name and address.
+    /// Builds the join response for a process that was added with this name and address.
     pub(super) fn admit(&self, request: &placement::JoinRequest) -> placement::JoinResponse {
         let state = self.group().state().read();
         match invited(&state, &request.name, &request.url) {
@@ -226,7 +227,7 @@ impl Service {
     }
 }
 
-/// All that have registered.
+/// Returns all members that have registered.
 pub(super) fn known_members_to_proto(state: &State) -> Vec<placement::KnownMember> {
     let came = state.members().values().filter(|it| !it.is_invited());
     let known = came.map(|it| placement::KnownMember {

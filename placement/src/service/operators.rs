@@ -1,4 +1,5 @@
-//! Operators by hand: begin, list, cancel; and how they are shown.
+//! RPCs that start, list and cancel manual operators, and the conversion of operators into
+//! messages.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::schedule::{Ended, Ending, Manual, ManualRefusal, Operator, check_free
 use crate::view::ClusterView;
 
 impl Service {
-    /// Begins an operator; answers once it is admitted or refused. Right after a fail-over the
-    /// region's leader may not have been heard yet: that is waited for.
+    /// Starts an operator, and responds once it is admitted or rejected. Right after a failover,
+    /// first waits for a heartbeat from the region's leader.
     pub(super) async fn begin_operator(
         &self,
         message: placement::AddOperatorRequest,
@@ -140,7 +141,7 @@ impl Service {
         })
     }
 
-    /// The operator at work on a region, or its last one.
+    /// Returns the operator running on a region, or else its most recent one.
     pub(super) async fn operator_of(
         &self,
         message: pdpb::GetOperatorRequest,
@@ -185,8 +186,8 @@ impl Service {
 }
 
 impl Service {
-    /// Waits until the region's leader is known and it is in no joint configuration, while that may
-    /// come by itself.
+    /// Waits, at most until `deadline`, for the region to have a known leader and to leave any
+    /// joint configuration.
     async fn await_free(&self, leadership: &Leadership, region: GroupId, deadline: Duration) {
         let mut changes = leadership.watch();
         loop {
@@ -215,7 +216,7 @@ pub(super) fn refusal_kind(reason: &ManualRefusal) -> ErrorType {
     }
 }
 
-/// The operators under way, by id.
+/// Returns the running operators, sorted by id.
 pub(super) fn list_running(view: &ClusterView, now: Duration) -> Vec<placement::OperatorStatus> {
     let mut operators: Vec<&Operator> = view.operators.values().collect();
     operators.sort_by_key(|operator| operator.id);

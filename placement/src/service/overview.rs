@@ -1,4 +1,4 @@
-//! `tinykv.placement.Placement`: the cluster at one glance, for `tinykv-ctl`.
+//! The `tinykv.placement.Placement` service, including the cluster overview for `tinykv-ctl`.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::schedule::Cluster;
 use crate::state::{Settings, State};
 use crate::view::{ClusterView, RegionView, StoreState};
 
-/// Most regions of one answer.
+/// Maximum number of regions in one response.
 const REGIONS_MAX: usize = 10_000;
 
 #[tonic::async_trait]
@@ -35,7 +35,7 @@ impl placement::placement_server::Placement for Service {
         let cluster_version_possible = self.possible_version(&leadership).await;
         let (members, now) = (self.members(), group.now());
         let now_ms = group.time_ms();
-        // Always in this order: state, then coordinator.
+        // Lock order: the state, then the coordinator.
         let state = group.state().read();
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
@@ -186,7 +186,7 @@ impl placement::placement_server::Placement for Service {
     }
 }
 
-/// How many regions have their wanted voters and nobody unfinished.
+/// Counts the regions that have all their configured voters and no unfinished replicas.
 pub(crate) fn count_complete(view: &ClusterView, settings: &Settings, now: Duration) -> usize {
     view.regions
         .values()
@@ -194,8 +194,8 @@ pub(crate) fn count_complete(view: &ClusterView, settings: &Settings, now: Durat
         .count()
 }
 
-/// All wanted voters are there, known to be caught up and answering by a leader heard in this
-/// leadership.
+/// Returns whether the region has all its configured voters, and a leader has reported them as
+/// caught up and responsive during this leadership.
 fn is_complete(
     view: &ClusterView,
     region: &RegionView,
@@ -311,7 +311,7 @@ fn list_regions(
         .collect()
 }
 
-/// How many stores are in each state.
+/// Counts the stores in the given state.
 pub(crate) fn count_stores(
     view: &ClusterView,
     settings: &Settings,

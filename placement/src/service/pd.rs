@@ -1,4 +1,4 @@
-//! `pdpb.PD`, method by method.
+//! The `pdpb.PD` service, which dispatches each method to its handler.
 
 use futures::StreamExt;
 use tinykv_proto::pdpb;

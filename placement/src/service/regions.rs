@@ -1,5 +1,5 @@
-//! Look-ups of regions: routes from the replicated state, leaders from the view. One at a time here, of
-//! many at once in [`query`], of ranges in [`scan`].
+//! Region lookups. Routes come from the replicated state, and leaders from the view. This module
+//! handles single lookups, [`query`] batches, and [`scan`] ranges.
 
 mod query;
 mod scan;
@@ -19,26 +19,26 @@ use crate::leadership::Leadership;
 use crate::state::{Routes, State};
 use crate::view::{RegionView, StoreState};
 
-/// How long a look-up waits for the leader of its region to become known. With a store that died
-/// that is an election away, and whoever asks can do nothing better meanwhile.
+/// Maximum time that a lookup waits for its region's leader to become known. After a store fails
+/// this takes an election, and the client has no better option than waiting.
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Longest key that is looked up. Clients ask for the last region with a key above all keys.
+/// Maximum length of a lookup key. Clients find the last region with a key above all stored keys.
 const KEY_BYTES_MAX: usize = 128 << 10;
 
-/// Most regions of one answer, so that it stays well under 4 MiB.
+/// Maximum number of regions in one response, which keeps it well under 4 MiB.
 const REGIONS_MAX: usize = 10_000;
 
-/// A region and what its leader said.
+/// A region with its leader's latest report.
 struct Located {
     region: Region,
-    /// Only one whose store is heard.
+    /// The region's leader, if its store is live.
     leader: Option<Peer>,
     view: Option<RegionView>,
 }
 
 impl Located {
-    /// `seen` is the region with its bounds as the client sees them.
+    /// Converts the region into a message. `seen` has its bounds in the client's key encoding.
     fn into_proto(self, seen: metapb::Region) -> pdpb::Region {
         let view = self.view.as_ref();
         pdpb::Region {
@@ -50,18 +50,19 @@ impl Located {
     }
 }
 
-/// The region that contains a key in the asker's view.
+/// Returns the region that contains `key`, in the client's key encoding.
 fn containing<'a>(routes: &'a Routes, key: &[u8], asker: Asker) -> Option<&'a Region> {
     let contains =
         |region: &&Region| Bounds::new(&region.start, &region.end).contains_as(asker, key);
     let candidate = routes.at(key);
-    // A raw key that equals a bound which is an encoding lies before that bound.
+    // A raw key that equals an encoded bound sorts before that bound.
     candidate
         .filter(contains)
         .or_else(|| routes.before(key).filter(contains))
 }
 
-/// The last region before the one that contains a key, empty ones in the asker's view left out.
+/// Returns the region before the one that contains `key`, skipping regions that are empty in the
+/// client's key encoding.
 fn preceding<'a>(routes: &'a Routes, key: &[u8], asker: Asker) -> Option<&'a Region> {
     let mut region = routes.before(&containing(routes, key, asker)?.start)?;
     while Bounds::new(&region.start, &region.end)
@@ -83,7 +84,7 @@ fn check_key(key: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-/// Why a member that led a moment ago does not answer.
+/// The error message for a member that lost its leadership during a lookup.
 const NEW_LEADER: &str = "the placement group elects a new leader";
 
 impl Service {
@@ -113,7 +114,7 @@ impl Service {
             };
             found.cloned()
         };
-        // Before the first region there is none, and none will come.
+        // The first region never has a predecessor, so do not wait for one.
         let must_exist = direction == Direction::Here;
         self.locate(message.header.as_ref(), asker, find, must_exist)
             .await
@@ -132,7 +133,8 @@ impl Service {
             .await
     }
 
-    /// Waits out an election of placement, then (for a shorter time) one of the region.
+    /// Looks up a region. Waits for a placement election to finish, and then more briefly for the
+    /// region's own election.
     async fn locate(
         &self,
         header: Option<&pdpb::RequestHeader>,
@@ -172,7 +174,7 @@ impl Service {
                 () = self.group().sleep(left) => break located,
             }
         };
-        // Another member may lead by now, and have shown a newer region.
+        // Another member may have become leader in the meantime and returned a newer region.
         if !self.group().holds_lease(leadership.term) {
             return Err(Status::unavailable(NEW_LEADER));
         }
@@ -188,7 +190,7 @@ impl Service {
         Some(self.complete(leadership, region))
     }
 
-    /// Adds what the view knows about a region of the routes.
+    /// Adds the view's information to a region from the routes.
     fn complete(&self, leadership: &Leadership, region: Region) -> Located {
         let group = self.group();
         let settings = *group.state().read().settings();
@@ -233,12 +235,12 @@ fn answer(
     }
 }
 
-/// Which region is meant.
+/// Selects a region relative to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// The one that contains the key.
+    /// The region that contains the key.
     Here,
-    /// The one before that.
+    /// The region before the one that contains the key.
     Before,
 }
 

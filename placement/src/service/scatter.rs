@@ -1,4 +1,4 @@
-//! Regions are spread evenly, because somebody asked for it.
+//! The RPC that spreads regions evenly on request.
 
 use tinykv_proto::placement;
 use tinykv_raft::GroupId;
@@ -7,7 +7,7 @@ use tonic::Status;
 use super::operators::refusal_kind;
 use super::{Service, failure, millis};
 
-/// Regions that may be named at once.
+/// Maximum number of region ids in one request.
 const REGIONS_MAX: usize = 100_000;
 
 impl Service {

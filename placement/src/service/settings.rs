@@ -1,4 +1,4 @@
-//! What operators steer the cluster by: its settings, and stores that leave.
+//! Administrative RPCs for cluster settings, and for draining, evicting and labelling stores.
 
 use std::collections::BTreeMap;
 
@@ -168,7 +168,7 @@ impl Service {
             }
             (Some(StoreLife::Tombstone), Some(_)) => {
                 let sentence = format!(
-                    "store {id} has left the cluster for good: start a new store in its place"
+                    "store {id} has left the cluster permanently: start a new store in its place"
                 );
                 return refused(header, ErrorType::StoreTombstone, sentence);
             }

@@ -1,4 +1,5 @@
-//! `Simulate`: the real command is applied to a copy of the state, so it meets the real refusals.
+//! The `Simulate` RPC. It applies the real command to a copy of the state, so the same validation
+//! applies.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::convert::manual_from_proto;
 use crate::schedule::{Cluster, Manual, Simulation, Speed, blocked, decide};
 use crate::state::{Command, Reply, State, StoreLife, StoreRecord};
 
-/// Decisions, and blocked regions, that a forecast lists.
+/// Maximum number of decisions, and of blocked regions, listed in a forecast.
 const LISTED_MAX: usize = 20;
 
 impl Service {

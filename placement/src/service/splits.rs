@@ -1,4 +1,4 @@
-//! Splits as stores carry them out: ids before, routes after.
+//! RPCs for splits executed by stores: id allocation before a split, and route updates after it.
 
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
@@ -11,8 +11,8 @@ use crate::schedule::SPLIT_KEYS_MAX;
 use crate::state::Reply;
 
 impl Service {
-    /// Ids for the regions and peers a split will make. The region has to be as it is known or
-    /// newer; whether the split is carried out is seen from the report, or never.
+    /// Allocates ids for the regions and peers of a split. The region must be at least as new as
+    /// its route. Placement learns only from a later report whether the split was executed.
     pub(super) async fn split_ids(
         &self,
         message: pdpb::AskBatchSplitRequest,
@@ -67,7 +67,8 @@ impl Service {
         })
     }
 
-    /// A split was applied: all its parts become routes at once, or none if one is outdated.
+    /// Handles the report of an applied split. All parts become routes atomically, or none if one
+    /// is stale.
     pub(super) async fn take_over_split(
         &self,
         message: pdpb::ReportBatchSplitRequest,
@@ -117,7 +118,7 @@ impl Service {
     }
 }
 
-/// Only a store that registered and has a peer of the region speaks for it.
+/// Checks that the sender is a registered store with a peer of the region.
 fn check_party(
     state: &crate::state::State,
     header: Option<&pdpb::RequestHeader>,

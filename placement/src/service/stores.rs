@@ -1,4 +1,4 @@
-//! Stores: bootstrap, joining, heartbeats, look-ups; ids and settings.
+//! RPCs for stores (bootstrap, registration, heartbeats and lookups), ids and settings.
 
 use std::time::Duration;
 
@@ -18,8 +18,7 @@ use crate::state::{
     StoreLife, StoreRecord,
 };
 
-/// Checks that a call of a store comes from the directory and the start that are registered
-/// (D9, M12).
+/// Checks that a store's call comes from its registered data directory and process start (D9, M12).
 pub(super) fn check_sender(
     state: &State,
     header: Option<&pdpb::RequestHeader>,
@@ -122,10 +121,10 @@ impl Service {
         })
     }
 
-    /// Proposes a command about stores or settings; the view follows what it changed.
+    /// Proposes a command that changes stores or settings, and updates the view from the result.
     ///
     /// # Errors
-    /// UNAVAILABLE if it is not known to be applied; it may be repeated.
+    /// UNAVAILABLE if the command is not known to be applied. It is safe to retry.
     pub async fn execute(&self, command: &Command) -> Result<Reply, Status> {
         let group = self.group();
         let reply = group.propose(command, None).await;
@@ -136,7 +135,7 @@ impl Service {
         Ok(reply)
     }
 
-    /// The same for a call; `header` is that of its answer.
+    /// Executes a command for an RPC, and adds any refusal to the response header `header`.
     pub(super) async fn change(
         &self,
         header: pdpb::ResponseHeader,
@@ -145,7 +144,7 @@ impl Service {
         Ok(match self.execute(command).await? {
             Reply::Refused(reason) => {
                 self.note_refusal(command, &reason);
-                // To lose the race for the bootstrap is the normal fate of all stores but one.
+                // Losing the bootstrap race is normal for all stores but one.
                 match reason {
                     Refusal::AlreadyBootstrapped => tracing::debug!("refused: {reason}"),
                     _ => tracing::warn!("refused: {reason}"),
@@ -165,7 +164,7 @@ impl Service {
         let count = message.count.max(1);
         if count > IDS_PER_COMMAND_MAX {
             return Err(Status::invalid_argument(format!(
-                "{IDS_PER_COMMAND_MAX} ids can be had at once, not {count}"
+                "{IDS_PER_COMMAND_MAX} ids can be allocated at once, not {count}"
             )));
         }
         let ids = self
@@ -233,7 +232,8 @@ impl Service {
             state: node_state(state).into(),
             wanted_replicas: wanted,
             interval_ms: STORE_HEARTBEAT_INTERVAL_MS,
-            // The draw keeps the persisted bound near, by which the next start judges its clock.
+            // The allocation keeps the persisted bound current. The next start checks its clock
+            // against that bound.
             time_ms: drawn.map_or(0, |_| group.time_ms()),
             forgotten: removed_to_proto(&collected.forgotten),
             wants_presence: collected.wants_presence,
@@ -244,9 +244,10 @@ impl Service {
         })
     }
 
-    /// What time a store has carried on; asked for at a start, when this member may not know it.
+    /// Records the time that a store has kept. A member that has just started may not know the time
+    /// itself.
     fn hear_time(&self, store: StoreId, message: &pdpb::StoreHeartbeatRequest) {
-        // Stores of the first version know the time and do not tell it.
+        // Stores of the first version know the time but do not report it.
         if message.cluster_version_max == 0 {
             return;
         }
@@ -267,7 +268,7 @@ impl Service {
         let id = StoreId(message.store_id);
         let store = self.group().state().read().stores().get(&id).cloned();
         let Some(store) = store else {
-            // In the words by which Go clients of TiKV know that a store is gone.
+            // TiKV's Go clients recognize a removed store by this exact wording.
             let sentence = format!("invalid store ID {id}, not found");
             return Ok(pdpb::GetStoreResponse {
                 header: Some(failure(header, pdpb::ErrorType::EntryNotFound, sentence)),
@@ -308,7 +309,7 @@ impl Service {
 
 fn bootstrap_command(message: &pdpb::BootstrapRequest) -> Result<Command, String> {
     let store = registered(message.store.as_ref(), message.header.as_ref())?;
-    // TiKV's form names one region; ours names all of them.
+    // TiKV's request has one region, and TinyKV's lists all of them.
     let named = match message.regions.is_empty() {
         true => message.region.as_slice(),
         false => &message.regions,

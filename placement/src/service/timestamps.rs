@@ -1,4 +1,4 @@
-//! The stream of timestamps: one answer per request, in order.
+//! The timestamp stream, with one response per request, in order.
 
 use futures::{StreamExt, stream};
 use tinykv_proto::pdpb;
@@ -9,7 +9,8 @@ use crate::convert::timestamp_to_proto;
 use crate::timestamps::BATCH_MAX;
 
 impl Service {
-    /// Each answer is drawn when its request is read; nothing runs ahead.
+    /// Serves a timestamp stream. Timestamps are allocated when their request is read, never in
+    /// advance.
     pub(super) fn timestamp_stream(
         &self,
         requests: Streaming<pdpb::TsoRequest>,
@@ -21,17 +22,17 @@ impl Service {
                 Ok(request) => service.timestamps(&request).await,
                 Err(status) => Err(status),
             };
-            // An error is the last thing on a stream.
+            // An error ends the stream.
             let rest = answer.is_ok().then_some((service, requests));
             Some((answer, rest))
         });
         Box::pin(answers)
     }
 
-    /// Draws the timestamps of one answer.
+    /// Allocates the timestamps for one request.
     ///
     /// # Errors
-    /// UNAVAILABLE if this member does not lead, or a mistake in the request.
+    /// UNAVAILABLE if this member is not the leader. Also fails if the request is invalid.
     pub async fn timestamps(
         &self,
         request: &pdpb::TsoRequest,
@@ -40,7 +41,7 @@ impl Service {
         let header = self.header(request.header.as_ref())?;
         if !(1..=BATCH_MAX).contains(&request.count) {
             return Err(Status::invalid_argument(format!(
-                "1 to {BATCH_MAX} timestamps can be had at once, not {}",
+                "1 to {BATCH_MAX} timestamps can be allocated at once, not {}",
                 request.count
             )));
         }
@@ -51,7 +52,7 @@ impl Service {
             .map_err(|error| unavailable(&error))?;
         leadership.note_drawn();
         let timestamp = timestamp_to_proto(last)
-            .ok_or_else(|| Status::internal("the clock is beyond all bounds"))?;
+            .ok_or_else(|| Status::internal("the clock is out of range"))?;
         Ok(pdpb::TsoResponse {
             header: Some(header),
             count: request.count,

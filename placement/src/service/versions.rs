@@ -1,4 +1,4 @@
-//! The cluster version: shown beside the settings, and raised like one.
+//! The cluster version, which is listed with the settings and raised like a setting.
 
 use std::time::Duration;
 
@@ -13,17 +13,18 @@ use crate::leadership::Leadership;
 use crate::readiness::{Knowledge, Process};
 use crate::state::Command;
 
-/// What it is called among the settings.
+/// The cluster version's name among the settings.
 pub(super) const NAME: &str = "cluster_version";
 
-/// A store that answers has prepared its data directory by then: it hears of it within one
-/// heartbeat and says so in the next.
+/// Timeout for stores to prepare their data directories. A live store gets the request in one
+/// heartbeat and confirms it in the next.
 const PREPARATION_TIME_MAX: Duration = Duration::from_millis(2_500);
-/// Between two looks at who has.
+/// Interval between checks of the preparation's progress.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Service {
-    /// Raises the cluster version, once every process knows the new one and none can go back.
+    /// Raises the cluster version once every process supports the new one and none can be
+    /// downgraded.
     pub(super) async fn raise_cluster_version(
         &self,
         leadership: &Leadership,
@@ -81,7 +82,7 @@ impl Service {
         Ok(header)
     }
 
-    /// Has every data directory refuse programs that do not know the version.
+    /// Makes every data directory reject programs that do not support the version.
     async fn prepare(&self, leadership: &Leadership, version: u32) -> Result<(), String> {
         leadership.readiness().want(Some(version));
         self.ask_members(leadership, version).await;
@@ -101,7 +102,8 @@ impl Service {
         outcome
     }
 
-    /// Asks all members which versions they know; with `wanted` not 0 they prepare for it first.
+    /// Requests the supported versions from all members. If `wanted` is not 0, they first prepare
+    /// for that version.
     async fn ask_members(&self, leadership: &Leadership, wanted: u32) {
         let group = self.group();
         let own = Process::Member(self.leader_loop().member().id);
@@ -122,7 +124,7 @@ impl Service {
         }
     }
 
-    /// The newest version that all processes can work with.
+    /// Returns the newest version that all processes support.
     pub(super) async fn possible_version(&self, leadership: &Leadership) -> u32 {
         let state = || self.group().state().read();
         let in_force = state().cluster_version();
@@ -134,7 +136,7 @@ impl Service {
         leadership.readiness().possible(&state)
     }
 
-    /// Why a store may not work in this cluster, if its program does not know the version in force.
+    /// Returns an error message if a store's program does not support the active cluster version.
     pub(super) fn why_outdated(&self, store: StoreId, knowledge: Knowledge) -> Option<String> {
         let in_force = self.group().state().read().cluster_version();
         (knowledge.known < in_force).then(|| {

@@ -1,4 +1,5 @@
-//! Users, roles and grants. The leader works out the next policy; the log only orders the revisions.
+//! Users, roles and grants. The leader computes the next policy, and the log only orders the
+//! revisions.
 
 use std::sync::Arc;
 
@@ -7,11 +8,11 @@ use tinykv_replica::{Decoder, FormatError};
 
 use super::{Refusal, Reply, RowChange, State};
 
-/// The first cluster version whose members know the policy.
+/// The first cluster version that supports the access policy.
 pub const POLICY_FROM: u32 = 4;
 
 impl State {
-    /// Users, roles and grants.
+    /// Returns the policy of users, roles and grants.
     pub fn policy(&self) -> Arc<Policy> {
         Arc::clone(&self.policy)
     }

@@ -1,30 +1,31 @@
-//! The schedule of backups and their latest results. Times are milliseconds since 1970; 0: never.
+//! The backup schedule and the latest backup results. Times are in milliseconds since the Unix
+//! epoch, and 0 means never.
 
 use tinykv_replica::{Decoder, Encoder, FormatError};
 
 use super::{Reply, RowChange, State};
 
-/// The first cluster version whose members know about backups.
+/// The first cluster version that supports backups.
 pub const BACKUPS_FROM: u32 = 4;
 
-/// See the module.
+/// The backup schedule and the latest backup results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backups {
-    /// The place of scheduled backups; empty: there is no schedule.
+    /// The destination of scheduled backups. Empty if there is no schedule.
     pub url: String,
-    /// Their interval.
+    /// The interval between scheduled backups.
     pub every_ms: u64,
-    /// The newest ones that stay; 0: all.
+    /// Number of most recent backups to keep. 0 keeps all.
     pub keep: u32,
-    /// Whether writes pause for them.
+    /// Whether writes pause during a scheduled backup.
     pub is_one_moment: bool,
-    /// When the next one is due.
+    /// The time at which the next backup is due.
     pub due_ms: u64,
-    /// The time of the newest whole backup.
+    /// The time of the newest complete backup.
     pub completed_ms: u64,
     /// The time of the newest verified backup.
     pub verified_ms: u64,
-    /// Why the last backup failed.
+    /// The error message of the last backup, if it failed.
     pub error: String,
 }
 
@@ -55,7 +56,7 @@ impl Backups {
 }
 
 impl State {
-    /// The schedule of backups and their latest results.
+    /// Returns the backup schedule and the latest backup results.
     pub fn backups(&self) -> &Backups {
         &self.backups
     }
@@ -66,7 +67,8 @@ impl State {
         Reply::Done
     }
 
-    /// The first rows of a clone. Its stores and regions report by themselves, and it has no schedule of backups.
+    /// Returns the initial rows of a cloned cluster. They omit the backup schedule, and also stores
+    /// and regions, which register themselves.
     pub(crate) fn rows_of_clone(&self, cluster_id: u64) -> [RowChange; 6] {
         let mut clone = State {
             cluster_id,

@@ -1,7 +1,8 @@
-//! Commands: what an entry of the group's log says, and their encoding.
+//! The commands in the group's log, and their encoding.
 //!
-//! A command is decided when it is applied, from the state alone, so that every member decides the
-//! same. What it needs from the outside (a random cluster id, a clock for timestamps) is in it.
+//! A command's outcome is determined at apply time from the state alone, so that all members agree
+//! on it. External inputs, such as a random cluster id or the current time, are part of the
+//! command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,46 +20,47 @@ use super::records::{MemberRecord, StoreLife, StoreRecord, decode_labels, encode
 use super::rows::DecodeError;
 use super::settings::Settings;
 
-/// The format version of commands. Another one is refused, never guessed at.
+/// The format version of commands. Any other version is rejected.
 const VERSION: u8 = 1;
 
 /// One entry of the group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Gives the cluster its id, once; every leader proposes one and the first one stays.
+    /// Sets the cluster id. Every leader proposes this, and only the first takes effect.
     Found {
-        /// Random, not 0.
+        /// A random nonzero id.
         cluster_id: u64,
-        /// The cluster version it begins with: all founding members know it.
+        /// The initial cluster version, which all founding members support.
         version: u32,
     },
-    /// Raises the cluster version, once all processes know the new one and made their data
-    /// directories refuse programs that do not.
+    /// Raises the cluster version. All processes must support the new version and have marked their
+    /// data directories to reject programs that do not.
     RaiseClusterVersion {
-        /// The new one; a lower one than in force changes nothing.
+        /// The new version. A version below the active one has no effect.
         version: u32,
-        /// The members that did so.
+        /// The members that have prepared for the version.
         members: Vec<PeerId>,
-        /// The stores that did so.
+        /// The stores that have prepared for the version.
         stores: Vec<StoreId>,
     },
-    /// A member says who it is at its start.
+    /// Registers a member's identity at its start.
     RegisterMember(MemberRecord),
-    /// A member may join: by name, address and an id that nobody had.
+    /// Invites a member by name and address, under a newly allocated id.
     InviteMember(MemberRecord),
-    /// A member is to leave, for good.
+    /// Removes a member permanently.
     RemoveMember {
-        /// Which.
+        /// The member to remove.
         member: PeerId,
     },
-    /// Hands out a run of ids to whoever proposed this, for ever, leader or not.
+    /// Reserves a range of ids for the proposer. They remain its own even if it loses leadership.
     ReserveIds {
-        /// How many, at least 1.
+        /// Number of ids, at least 1.
         count: u32,
     },
-    /// Promises that no timestamp at or above this bound has been served.
+    /// Raises the exclusive upper bound on all served timestamps.
     RaiseTimestampBound {
-        /// Milliseconds since the Unix epoch; a lower one than known changes nothing.
+        /// The bound in milliseconds since the Unix epoch. A value below the current bound has no
+        /// effect.
         bound_ms: u64,
     },
     /// Records how far placement's time is behind the leader's wall clock. Needs cluster version 6.
@@ -68,100 +70,106 @@ pub enum Command {
         /// Placement's time at the measurement; the timestamp bound is raised to it.
         time_ms: u64,
     },
-    /// The first store brings the first regions. Only one store wins.
+    /// Registers the first store and the first regions. Only one store succeeds.
     Bootstrap {
-        /// The store that holds them all.
+        /// The store that holds all the first regions.
         store: StoreRecord,
-        /// They tile the whole key space, in key order.
+        /// The first regions, which cover the whole key space in key order.
         regions: Vec<Region>,
     },
-    /// A store joins or comes back.
+    /// Registers a new or restarted store.
     PutStore(StoreRecord),
-    /// The same from cluster version 2 on, when copies of a data directory are told apart.
+    /// Registers a store and detects copies of its data directory. Used from cluster version 2.
     StartStore {
-        /// The store.
+        /// The store's record.
         store: StoreRecord,
-        /// What its data directory has seen.
+        /// The process starts recorded in its data directory.
         starts: Starts,
     },
-    /// A member says who it is, as [`Command::RegisterMember`], from cluster version 2 on.
+    /// Registers a member like [`Command::RegisterMember`], and detects copies of its data
+    /// directory. Used from cluster version 2.
     StartMember {
-        /// The member.
+        /// The member's record.
         member: MemberRecord,
-        /// What its data directory has seen.
+        /// The process starts recorded in its data directory.
         starts: Starts,
     },
-    /// A store changes its life: leave, stay after all, be gone.
+    /// Changes a store's lifecycle state: starts a drain, cancels it, or marks the store as a
+    /// tombstone.
     SetStoreLife {
-        /// Which.
+        /// The store to change.
         store: StoreId,
-        /// To what.
+        /// The new state.
         life: StoreLife,
     },
-    /// A tombstone is forgotten; only its id is kept, so that the store never returns.
+    /// Deletes the record of a tombstone store. Only its id is kept, so that the store cannot
+    /// rejoin.
     ForgetStore {
-        /// Which.
+        /// The store to forget.
         store: StoreId,
     },
-    /// A store is to lead nothing from now on.
+    /// Forbids leaders on a store.
     EvictLeaders {
-        /// Which.
+        /// The store to evict leaders from.
         store: StoreId,
     },
-    /// A store may lead again.
+    /// Allows leaders on a store again.
     AdmitLeaders {
-        /// Which.
+        /// The store whose eviction ends.
         store: StoreId,
     },
-    /// Where a store stands.
+    /// Sets a store's location labels.
     SetLabels {
-        /// Which.
+        /// The store to label.
         store: StoreId,
-        /// Value by level; an empty one takes the label away. Levels not named keep theirs.
+        /// The value for each level. An empty value removes the label. Unlisted levels keep their
+        /// values.
         labels: BTreeMap<String, String>,
     },
-    /// Regions as their leaders reported them. All or, if one is outdated, none: the parts of a
-    /// split arrive in one command and no gap shows between them.
+    /// Updates the routes with regions reported by their leaders. Updates none if one is stale. The
+    /// parts of a split arrive in one command, so no gap between them is visible.
     UpdateRegions {
-        /// At least one.
+        /// The reported regions, at least one.
         regions: Vec<Region>,
     },
-    /// No split parts the keys of this prefix from now on; from cluster version 3 on.
+    /// Keeps splits from dividing the keys with this prefix. Needs cluster version 3.
     KeepPrefix {
-        /// Of raw keys.
+        /// A prefix of raw keys.
         prefix: Bytes,
     },
-    /// Splits may part them again; from cluster version 3 on.
+    /// Allows splits to divide the keys with this prefix again. Needs cluster version 3.
     ReleasePrefix {
-        /// Of raw keys.
+        /// A prefix of raw keys.
         prefix: Bytes,
     },
-    /// Nobody reads transactional keys below this timestamp any more; from cluster version 4 on.
+    /// Raises the safe point, below which transactional keys cannot be read. Needs cluster
+    /// version 4.
     RaiseSafePoint {
-        /// The timestamp.
+        /// The new safe point.
         safe_point: u64,
-        /// Holds that have ended by now do not count.
+        /// The current time. Holds that have expired by then are ignored.
         now_ms: u64,
     },
-    /// No transaction that began before this timestamp has a lock; from cluster version 4 on.
+    /// Records that no transaction that started before a timestamp holds a lock. Needs cluster
+    /// version 4.
     ClearHistory {
-        /// The timestamp.
+        /// The timestamp below which all transactions are resolved.
         upto: u64,
     },
-    /// The history of transactional keys is held for somebody; from cluster version 4 on.
+    /// Holds the history of transactional keys under a name. Needs cluster version 4.
     HoldHistory {
-        /// For whom.
+        /// The name of the holder.
         name: String,
-        /// From this timestamp on.
+        /// The earliest timestamp to retain.
         at: u64,
-        /// Until then; the present: it is let go.
+        /// The hold's expiry. A value that is not after `now_ms` releases the hold.
         until_ms: u64,
-        /// The present.
+        /// The current time.
         now_ms: u64,
     },
-    /// Replaces users, roles and grants by their next revision; from cluster version 4 on.
+    /// Replaces users, roles and grants with their next revision. Needs cluster version 4.
     SetPolicy(Arc<Policy>),
-    /// Replaces the schedule and the results of backups; from cluster version 4 on.
+    /// Replaces the backup schedule and results. Needs cluster version 4.
     SetBackups(Backups),
     /// Replaces the settings.
     ChangeSettings(Settings),
@@ -169,13 +177,13 @@ pub enum Command {
     ChangeSetting {
         /// One of [`Settings::NAMES`].
         name: String,
-        /// As it is shown.
+        /// The new value, in its displayed form.
         value: String,
     },
 }
 
 impl Command {
-    /// The bytes of the entry.
+    /// Encodes the command as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         let mut out = Encoder::new(VERSION);
         out.u8(self.tag());
@@ -263,7 +271,7 @@ impl Command {
         out.finish()
     }
 
-    /// Reads an entry. Total: any bytes give a command or an error.
+    /// Decodes a log entry. Any input yields a command or an error, never a panic.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut from = Decoder::new(bytes, VERSION, "command")?;
         let command = match from.u8()? {

@@ -1,8 +1,9 @@
-//! The history of transactional keys: how far back it can be read.
+//! The retention of old versions of transactional keys.
 //!
-//! Below the *safe point* nobody reads any more. Transactions that began before it and still have locks are ended
-//! then, wherever they are; once none is left, the history up to there is *cleared*, and stores let it go. Who needs
-//! it for longer holds it under a name of his own, for a limited time.
+//! Reads below the *safe point* are rejected. Transactions that started before it and still hold
+//! locks are then resolved on all stores. Once none is left, the history up to that point is
+//! *cleared*, and stores delete it. A client that needs the history for longer holds it under its
+//! own name, for a limited time.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +12,36 @@ use tinykv_replica::{Decoder, Encoder};
 use super::rows::DecodeError;
 use super::{Refusal, Reply, RowChange, State};
 
-/// The first cluster version whose members know it.
+/// The first cluster version that supports the safe point and holds.
 pub const HISTORY_FROM: u32 = 4;
 
-/// Most holds: all of them are one row.
+/// Maximum number of holds. All of them are stored in one row.
 const HOLDS_MAX: usize = 1_000;
 
-/// Longest name of a hold in bytes.
+/// Maximum length of a hold's name in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
-/// See the module. Timestamps are those of transactions.
+/// The safe point and the holds. All timestamps are transaction timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Nobody reads below it.
+    /// The timestamp below which reads are rejected.
     pub safe_point: u64,
-    /// No transaction that began before it has a lock.
+    /// No transaction that started before this timestamp holds a lock.
     pub cleared: u64,
-    /// By name.
+    /// The holds, by name.
     pub(crate) holds: BTreeMap<String, Hold>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// What is read.
+    /// The earliest timestamp to retain.
     pub(crate) at: u64,
-    /// When it ends by itself, in milliseconds since the Unix epoch.
+    /// The hold's expiry, in milliseconds since the Unix epoch.
     pub(crate) until_ms: u64,
 }
 
 impl History {
-    /// The earliest timestamp that is held.
+    /// Returns the earliest held timestamp.
     fn held(&self) -> Option<u64> {
         self.holds.values().map(|hold| hold.at).min()
     }
@@ -72,12 +73,12 @@ impl History {
 }
 
 impl State {
-    /// How far back transactional keys can be read.
+    /// Returns the safe point and the holds for transactional keys.
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// Raises the safe point, but not beyond what is held at this time.
+    /// Raises the safe point, but not beyond any hold that is active at `now_ms`.
     pub(super) fn raise_safe_point(
         &mut self,
         wanted: u64,
@@ -92,7 +93,7 @@ impl State {
         self.note_history(&before, changes)
     }
 
-    /// No transaction from before this timestamp is left.
+    /// Records that all transactions that started before `upto` are resolved.
     pub(super) fn clear_history(&mut self, upto: u64, changes: &mut Vec<RowChange>) -> Reply {
         let before = self.history.clone();
         let upto = upto.min(self.history.safe_point);
@@ -100,7 +101,8 @@ impl State {
         self.note_history(&before, changes)
     }
 
-    /// Holds the history from this timestamp on, or lets it go if the time is over already.
+    /// Holds the history from timestamp `at`, or releases the hold if `until_ms` has already
+    /// passed.
     pub(super) fn hold_history(
         &mut self,
         name: String,
@@ -120,10 +122,10 @@ impl State {
             return Err(Refusal::OutOfRange { what });
         }
         if history.holds.len() >= HOLDS_MAX && !history.holds.contains_key(&name) {
-            let what = format!("the history is held {HOLDS_MAX} times already");
+            let what = format!("the history has reached its limit of {HOLDS_MAX} holds");
             return Err(Refusal::OutOfRange { what });
         }
-        // What has gone cannot be held; the answer says so.
+        // History below the safe point cannot be held. The reply shows this in `readable_from`.
         if at >= history.safe_point {
             history.holds.insert(name, Hold { at, until_ms });
         }

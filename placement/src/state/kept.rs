@@ -1,6 +1,7 @@
-//! Prefixes whose keys no split parts: what belongs together for those who change it as one.
+//! Kept prefixes, whose keys are never divided by a split, for applications that update them
+//! atomically.
 //!
-//! A split that would part them moves to one of their edges.
+//! A split key inside such a prefix is moved to one of the prefix's boundaries.
 
 use std::collections::BTreeSet;
 
@@ -10,35 +11,36 @@ use tinykv_replica::{Decoder, Encoder, FormatError, Region};
 
 use super::{Refusal, Reply, RowChange, State};
 
-/// The first cluster version whose members know them.
+/// The first cluster version that supports kept prefixes.
 pub const KEPT_PREFIXES_FROM: u32 = 3;
 
-/// Most prefixes: all of them are one row.
+/// Maximum number of kept prefixes. All of them are stored in one row.
 const PREFIXES_MAX: usize = 1_000;
 
-/// Longest prefix in bytes.
+/// Maximum length of a prefix in bytes.
 const PREFIX_BYTES_MAX: usize = 1 << 10;
 
-/// Prefixes of raw keys.
+/// The set of kept prefixes of raw keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeptPrefixes(BTreeSet<Bytes>);
 
 impl KeptPrefixes {
-    /// All of them in order.
+    /// Returns all prefixes in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = &Bytes> {
         self.0.iter()
     }
 
-    /// The shortest prefix whose keys a split at this routing key would part.
+    /// Returns the shortest prefix whose keys a split at this routing key would divide.
     pub fn parted_at(&self, key: &[u8]) -> Option<&Bytes> {
         let parts = |prefix: &&Bytes| key.starts_with(prefix) && key != **prefix;
         self.0.iter().find(parts)
     }
 
-    /// The key, or the nearest edge of the prefix it would part at which the region can be split.
+    /// Returns `key`, or, if it would divide a prefix, the nearest boundary of that prefix at which
+    /// the region can be split.
     ///
     /// # Errors
-    /// That prefix, if the region holds no other keys.
+    /// Returns the prefix if the region contains no keys outside it.
     pub fn place(&self, region: &Region, key: Bytes) -> Result<Bytes, &Bytes> {
         let Some(prefix) = self.parted_at(&key) else {
             return Ok(key);
@@ -62,7 +64,7 @@ impl KeptPrefixes {
     }
 }
 
-/// The first key behind all that begin with the prefix; `None` if there is none.
+/// Returns the first key after all keys with the prefix, or `None` if there is none.
 fn behind(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut key = prefix[..=last].to_vec();
@@ -71,7 +73,7 @@ fn behind(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl State {
-    /// Prefixes whose keys stay in one region.
+    /// Returns the prefixes whose keys stay in one region.
     pub fn kept_prefixes(&self) -> &KeptPrefixes {
         &self.kept_prefixes
     }
@@ -87,8 +89,7 @@ impl State {
             return Err(Refusal::OutOfRange { what });
         }
         if kept.len() >= PREFIXES_MAX && !kept.contains(&prefix) {
-            let what =
-                format!("{PREFIXES_MAX} prefixes are kept already: let one of them go first");
+            let what = format!("{PREFIXES_MAX} prefixes are kept already: release one first");
             return Err(Refusal::OutOfRange { what });
         }
         if kept.insert(prefix) {

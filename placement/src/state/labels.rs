@@ -1,4 +1,4 @@
-//! Commands about where stores stand: their labels, and how far apart replicas are to be.
+//! Commands for the locations of stores: their labels, and the isolation level of replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::settings::Settings;
 use super::{Refusal, Reply, State};
 
 impl State {
-    /// Sets labels of a store; one with an empty value is taken away, others stay.
+    /// Sets a store's labels. An empty value removes a label, and unlisted labels are kept.
     pub(super) fn set_labels(
         &mut self,
         id: StoreId,
@@ -34,8 +34,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Labels a store names at its start: news have to be known levels; what it had been given
-    /// before and does not name stays.
+    /// Merges the labels that a store reports at startup with its stored ones. New or changed
+    /// labels must name known levels. Stored labels that it does not report are kept.
     pub(super) fn merge_labels(&self, store: &mut StoreRecord) -> Result<(), Refusal> {
         let known = self.stores.get(&store.id).map(|known| &known.labels);
         let is_news =
@@ -64,7 +64,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether the stores that stay stand in enough domains for what settings want.
+    /// Checks that the serving stores span enough failure domains for a new isolation level.
     pub(super) fn check_isolation(&self, settings: &Settings) -> Result<(), Refusal> {
         let Some(level) = settings.isolation_level else {
             return Ok(());
@@ -85,8 +85,8 @@ impl State {
         if domains.len() < wanted {
             return Err(Refusal::BadSettings {
                 what: format!(
-                    "isolation_level {level} needs stores in {wanted} of them, and they are known \
-                     to stand in {}: label them with `store label` first",
+                    "isolation_level {level} needs stores in {wanted} of them, but their labels \
+                     name only {}: label them with `store label` first",
                     domains.len()
                 ),
             });

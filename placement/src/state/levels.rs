@@ -1,30 +1,30 @@
-//! Levels of failure domains: which labels of a store say where it stands, from the widest to the
-//! narrowest.
+//! Levels of failure domains: the label keys that describe a store's location, from the widest to
+//! the narrowest.
 
 use std::fmt;
 
-/// Levels there may be.
+/// Maximum number of levels.
 pub const LEVELS_MAX: usize = 4;
 
-/// The longest name of a level, in bytes.
+/// Maximum length of a level's name in bytes.
 const NAME_BYTES_MAX: usize = 16;
 
-/// The longest value of a label, in bytes.
+/// Maximum length of a label's value in bytes.
 const VALUE_BYTES_MAX: usize = 64;
 
-/// What stands for no level.
+/// The setting value that means no level.
 pub(super) const NONE: &str = "none";
 
-/// The name of one level: the key of a label. Short, so that settings are plain values.
+/// The name of one level, which is a label key. It is stored inline, so that settings are `Copy`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level([u8; NAME_BYTES_MAX]);
 
-/// The levels of a cluster, the widest first. All names differ.
+/// The levels of a cluster, widest first. The names are distinct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels([Option<Level>; LEVELS_MAX]);
 
 impl Level {
-    /// Reads a name of small letters, digits, `-` and `_`; `none` is no name.
+    /// Parses a name of lowercase letters, digits, `-` and `_`. The name `none` is not allowed.
     pub fn parse(name: &str) -> Option<Level> {
         let fits = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
         if name.is_empty() || name == NONE || !name.bytes().all(fits) {
@@ -37,7 +37,7 @@ impl Level {
         Some(Level(bytes))
     }
 
-    /// The name.
+    /// Returns the level's name.
     pub fn name(&self) -> &str {
         let used = self.0.iter().position(|byte| *byte == 0);
         let used = used.unwrap_or(NAME_BYTES_MAX);
@@ -46,17 +46,17 @@ impl Level {
 }
 
 impl Levels {
-    /// What values there are, for a sentence.
+    /// A description of the valid values, for error messages.
     pub(super) const WANTED: &str = "none, or 1 to 4 different names separated by commas, the \
                                      widest first, such as zone,rack,host; each of at most 16 \
                                      small letters, digits, `-` or `_`";
 
-    /// Zone, rack, host.
+    /// Returns the default levels: zone, rack and host.
     pub(super) fn usual() -> Levels {
         Levels::parse("zone,rack,host").expect("three names")
     }
 
-    /// Reads names separated by commas, or `none`.
+    /// Parses comma-separated names, or `none`.
     pub fn parse(text: &str) -> Option<Levels> {
         let mut levels = Levels([None; LEVELS_MAX]);
         if text == NONE {
@@ -72,18 +72,18 @@ impl Levels {
         Some(levels)
     }
 
-    /// The levels, the widest first.
+    /// Returns the levels, widest first.
     pub fn iter(&self) -> impl Iterator<Item = Level> + use<> {
         self.0.into_iter().flatten()
     }
 
-    /// Whether a label of this name says where a store stands.
+    /// Returns whether `name` is one of the levels.
     pub fn contains(&self, name: &str) -> bool {
         self.iter().any(|level| level.name() == name)
     }
 }
 
-/// What is wrong with the value of a label, if anything.
+/// Validates a label's value.
 pub(super) fn check_value(value: &str) -> Result<(), String> {
     let fits = |c: char| !c.is_whitespace() && !c.is_control() && c != ',' && c != '=';
     match value.len() <= VALUE_BYTES_MAX && value.chars().all(fits) {

@@ -1,8 +1,9 @@
-//! Who belongs to the placement group: invited, registered, removed.
+//! The invited, registered and removed members of the placement group.
 //!
-//! Raft decides who votes; what stands here is what that membership is brought to (see
-//! `crate::membership`) and who the members are. A member is invited by name and address first; its
-//! process then registers with the number of its data directory, and keeps that for good (D9).
+//! Raft determines the current voters. This state holds the desired membership (see
+//! `crate::membership`) and the members' identities. A member is first invited by name and address.
+//! Its process then registers with the incarnation of its data directory, which never changes
+//! afterwards (D9).
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::identity::Starts;
@@ -12,21 +13,22 @@ use super::records::MemberRecord;
 use super::rows::RowChange;
 use super::{Refusal, Reply, State};
 
-/// Members there may be, removed ones not counted. More make every entry slower and nothing safer.
+/// Maximum number of members, excluding removed ones. More would slow down every commit without
+/// adding safety.
 pub const MEMBERS_MAX: usize = 9;
 
 impl State {
-    /// Whether the member was removed for good.
+    /// Returns whether the member was permanently removed.
     pub fn has_removed_member(&self, member: PeerId) -> bool {
         self.removed_members.contains_key(&member)
     }
 
-    /// Members that were removed. Some may have to learn it yet.
+    /// Returns the removed members. Some may not have learned of their removal yet.
     pub fn removed_members(&self) -> impl Iterator<Item = &MemberRecord> {
         self.removed_members.values()
     }
 
-    /// A member that has registered, be it that it was removed since.
+    /// Returns a member that has registered, even if it has since been removed.
     pub fn registered_member(&self, member: PeerId) -> Option<&MemberRecord> {
         let known = self.members.get(&member);
         let known = match planted(Mutant::RemovedMemberForgotten) {
@@ -73,8 +75,8 @@ impl State {
         if self.has_removed_member(member.id) {
             return Err(bad(
                 member,
-                "it was removed from the placement group; to come back it must be added anew, with \
-                 an empty data directory",
+                "it was removed from the placement group; to come back it must be added again, \
+                 with an empty data directory",
             ));
         }
         member.process = starts.last().process;

@@ -1,4 +1,4 @@
-//! What the group remembers about stores and members, and their encodings.
+//! The persistent records of stores and members, and their encodings.
 
 use std::collections::BTreeMap;
 
@@ -8,65 +8,66 @@ use tinykv_replica::{Decoder, Encoder, FormatError, StoreId};
 
 use super::Refusal;
 
-/// A store as the group knows it for good.
+/// The persistent record of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreRecord {
-    /// Given out by `AllocID`, never 0, never reused.
+    /// The id allocated by `AllocID`. It is never 0 and never reused.
     pub id: StoreId,
-    /// Where clients reach it, `host:port`. One store per address.
+    /// The address for clients, as `host:port`. No two stores share one.
     pub address: String,
-    /// Where other stores reach it; empty means `address`.
+    /// The address for other stores. If empty, `address` is used.
     pub peer_address: String,
-    /// Where its status pages are; empty means `address`.
+    /// The address of the status pages. If empty, `address` is used.
     pub status_address: String,
-    /// The version of its binary, for people.
+    /// The version of the store's binary, for display.
     pub version: String,
     /// Labels such as `zone` or `host`.
     pub labels: BTreeMap<String, String>,
-    /// The random number its data directory was made with. It never changes for an id: another
-    /// number is another directory under a stolen name (D9).
+    /// The random number chosen when the data directory was created. It never changes for an id; a
+    /// different number means that another directory claims the id (D9).
     pub incarnation: u64,
-    /// How often that directory was started. It only grows: a lower number is an old copy of the
-    /// directory that forgot what it promised (D9).
+    /// Number of times the data directory was started. It never decreases; a lower number means an
+    /// old copy of the directory that has lost acknowledged state (D9).
     pub start_number: u64,
-    /// The random number of the process that runs on it; 0 while that is not known. It tells two
-    /// copies of the directory apart (D9).
+    /// The random number of the process that runs on the directory, or 0 if unknown. It
+    /// distinguishes two copies of the directory (D9).
     pub process: u64,
-    /// Whether it stays.
+    /// The store's lifecycle state.
     pub life: StoreLife,
 }
 
-/// Whether a store is meant to stay in the cluster. How it *does* is seen from heartbeats.
+/// A store's intended lifecycle state. Its health is tracked separately, from heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoreLife {
-    /// Holds regions.
+    /// The store holds regions.
     Serving,
-    /// Its regions move away.
+    /// The store is being drained.
     Leaving,
-    /// Gone for good; its id and address may not come back under this record.
+    /// The store has left permanently. Its id and address cannot return under this record.
     Tombstone,
 }
 
-/// A member of the placement group itself, as it announced itself.
+/// The record of a placement member, as it registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRecord {
-    /// Its peer id in the group.
+    /// The member's peer id in the group.
     pub id: PeerId,
-    /// Its name, for people.
+    /// The member's name, for display.
     pub name: String,
-    /// Where clients and members reach it, `http://host:port`.
+    /// The URL for clients and members, as `http://host:port`.
     pub url: String,
-    /// The random number its data directory was made with (D9); 0 until its process has registered.
+    /// The random number chosen when the data directory was created (D9), or 0 until the member has
+    /// registered.
     pub incarnation: u64,
-    /// How often that directory was started (D9).
+    /// Number of times the data directory was started (D9).
     pub start_number: u64,
-    /// The random number of the process that runs on it; 0 while that is not known (D9).
+    /// The random number of the process that runs on the directory, or 0 if unknown (D9).
     pub process: u64,
 }
 
 #[cfg(test)]
 impl StoreRecord {
-    /// Of a store that joined and serves.
+    /// Returns the record of a serving store.
     pub(crate) fn serving(id: u64) -> StoreRecord {
         StoreRecord {
             id: StoreId(id),
@@ -84,7 +85,7 @@ impl StoreRecord {
 }
 
 impl StoreRecord {
-    /// What a process is told that runs on a copy of its data directory.
+    /// Returns the refusal for a process that runs on a copy of this store's data directory.
     pub fn copied(&self) -> Refusal {
         Refusal::CopiedDirectory {
             who: format!("store {}", self.id),
@@ -92,7 +93,7 @@ impl StoreRecord {
         }
     }
 
-    /// The start that was let in last.
+    /// Returns the most recently admitted start.
     pub fn start(&self) -> Start {
         Start {
             number: self.start_number,
@@ -100,7 +101,7 @@ impl StoreRecord {
         }
     }
 
-    /// All but the process, which the first cluster version does not know.
+    /// Encodes all fields except `process`, which the first cluster version does not support.
     pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u64(self.id.0);
         out.bytes(&self.address);
@@ -149,12 +150,12 @@ impl StoreLife {
 }
 
 impl MemberRecord {
-    /// Whether its process has yet to register.
+    /// Returns whether the member's process has yet to register.
     pub fn is_invited(&self) -> bool {
         self.incarnation == 0
     }
 
-    /// What a process is told that runs on a copy of its data directory.
+    /// Returns the refusal for a process that runs on a copy of this member's data directory.
     pub fn copied(&self) -> Refusal {
         Refusal::CopiedDirectory {
             who: format!("member {}", self.name),
@@ -162,7 +163,7 @@ impl MemberRecord {
         }
     }
 
-    /// The start that was let in last.
+    /// Returns the most recently admitted start.
     pub fn start(&self) -> Start {
         Start {
             number: self.start_number,
@@ -170,7 +171,7 @@ impl MemberRecord {
         }
     }
 
-    /// All but the process, which the first cluster version does not know.
+    /// Encodes all fields except `process`, which the first cluster version does not support.
     pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u64(self.id.0);
         out.bytes(&self.name);

@@ -1,4 +1,4 @@
-//! The outcome of a command: its reply, or why it was refused.
+//! The outcome of a command: a reply or a refusal.
 
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::StoreId;
@@ -8,57 +8,57 @@ use super::records::StoreLife;
 /// The outcome of a command, for its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The id the cluster has.
+    /// The cluster's id.
     Cluster {
-        /// Not 0.
+        /// The id, which is never 0.
         id: u64,
     },
-    /// Ids that belong to the proposer alone: `first` and the `count - 1` after it.
+    /// A range of `count` ids starting at `first`, reserved for the proposer.
     Ids {
-        /// The first of the run.
+        /// The first id of the range.
         first: u64,
-        /// How many.
+        /// Number of ids.
         count: u32,
     },
-    /// How far back transactional keys can be read.
+    /// The timestamps from which transactional keys can be read.
     History {
         /// Reads below this timestamp are refused.
         safe_point: u64,
-        /// The earliest timestamp that is held; the safe point if none is.
+        /// The earliest held timestamp, or the safe point if there are no holds.
         readable_from: u64,
     },
-    /// The bound in force, at least the proposed one.
+    /// The current timestamp bound, which is at least the proposed one.
     TimestampBound {
         /// Milliseconds since the Unix epoch.
         bound_ms: u64,
     },
     /// The regions are in the routes.
     Routed {
-        /// Regions that are gone because newer ones took their place.
+        /// The regions that were replaced by newer ones.
         removed: Vec<GroupId>,
     },
-    /// Done, or it was so already.
+    /// The command took effect, or its effect was already in place.
     Done,
-    /// Refused; nothing changed.
+    /// The command was rejected and changed nothing.
     Refused(Refusal),
 }
 
-/// Why a command was refused. `Display` is the sentence the caller reads.
+/// The reason why a command was rejected. `Display` gives the message for the caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Another store was first.
+    /// Another store has already bootstrapped the cluster.
     #[error("the cluster is already bootstrapped")]
     AlreadyBootstrapped,
-    /// A store or region came before the bootstrap.
+    /// A store or region was reported before the bootstrap.
     #[error("the cluster is not bootstrapped yet")]
     NotBootstrapped,
-    /// The first regions do not tile the key space with one peer each on the given store.
+    /// The first regions do not cover the key space exactly, with one peer each on the given store.
     #[error("the first regions are wrong: {what}")]
     BadBootstrap {
         /// The reason.
         what: String,
     },
-    /// The record lacks something.
+    /// The store's record is incomplete or invalid.
     #[error("store {store} cannot join: {what}")]
     BadStore {
         /// The store's id.
@@ -66,10 +66,10 @@ pub enum Refusal {
         /// The reason.
         what: String,
     },
-    /// No such store.
+    /// The store does not exist.
     #[error("store {store} does not exist: list the stores for those that do")]
     UnknownStore {
-        /// The id asked for.
+        /// The requested store.
         store: StoreId,
     },
     /// The id belongs to another data directory.
@@ -78,11 +78,11 @@ pub enum Refusal {
          start with an empty directory to join as a new store"
     )]
     ForeignStore {
-        /// The id both claim.
+        /// The id that both directories claim.
         store: StoreId,
-        /// The incarnation that registered it.
+        /// The registered incarnation.
         known: u64,
-        /// The one refused.
+        /// The rejected incarnation.
         found: u64,
     },
     /// The data directory is an old copy.
@@ -93,9 +93,9 @@ pub enum Refusal {
     OutdatedStore {
         /// The store's id.
         store: StoreId,
-        /// The latest start seen.
+        /// The highest registered start number.
         known: u64,
-        /// The one refused.
+        /// The rejected start number.
         found: u64,
     },
     /// Another process was started on a copy of the data directory.
@@ -104,12 +104,12 @@ pub enum Refusal {
          promised since, so delete it"
     )]
     CopiedDirectory {
-        /// The store or member, for people.
+        /// The store or member, for display.
         who: String,
-        /// Where the other process is reached.
+        /// The address of the other process.
         address: String,
     },
-    /// The store was removed for good.
+    /// The store was permanently removed.
     #[error("store {store} was removed from the cluster: join with an empty data directory")]
     TombstoneStore {
         /// The store's id.
@@ -118,9 +118,9 @@ pub enum Refusal {
     /// Two stores may not share an address.
     #[error("address {address} belongs to store {holder}")]
     AddressTaken {
-        /// The address asked for.
+        /// The requested address.
         address: String,
-        /// The store that has it.
+        /// The store that has the address.
         holder: StoreId,
     },
     /// Without the store regions would have fewer replicas than they have now.
@@ -131,12 +131,12 @@ pub enum Refusal {
     NeededStore {
         /// The store.
         store: StoreId,
-        /// How many would stay.
+        /// Number of stores that would remain.
         others: usize,
-        /// Voters a region should have now.
+        /// Number of voters that each region currently needs.
         wanted: u32,
     },
-    /// The life of a store does not go from there to here.
+    /// The requested lifecycle transition is not allowed.
     #[error("store {store} cannot go from {from:?} to {to:?}")]
     BadLife {
         /// The store.
@@ -146,7 +146,7 @@ pub enum Refusal {
         /// The requested state.
         to: StoreLife,
     },
-    /// Only what has left is forgotten.
+    /// Only a tombstone store can be forgotten.
     #[error("store {store} is no tombstone: drain it first, then it becomes one")]
     NoTombstone {
         /// The store.
@@ -161,17 +161,17 @@ pub enum Refusal {
         /// The store.
         store: StoreId,
     },
-    /// A label says nothing about where a store stands.
+    /// A label's key is not one of the location levels.
     #[error(
         "there is no level `{level}`: a label names one of {levels} (the setting location_labels)"
     )]
     UnknownLevel {
         /// The key of the label.
         level: String,
-        /// Those there are.
+        /// The configured levels.
         levels: String,
     },
-    /// Something came back to a store after it had left.
+    /// A region has a peer on a store that has already left.
     #[error("region {region} still names store {store}: wait until its peer there is replaced")]
     HeldStore {
         /// The store.
@@ -179,57 +179,55 @@ pub enum Refusal {
         /// The first such region.
         region: GroupId,
     },
-    /// A member whose identity does not fit what it registered with.
+    /// The member's identity does not match its registration.
     #[error("member {name} cannot join: {what}")]
     BadMember {
-        /// Its name.
+        /// The member's name.
         name: String,
         /// The mismatch.
         what: String,
     },
-    /// No such member of the placement group.
-    #[error(
-        "there is no member {member} of the placement group: list the members for those there are"
-    )]
+    /// The placement group has no such member.
+    #[error("there is no member {member} of the placement group: see `tinykv-ctl member list`")]
     UnknownMember {
-        /// The id asked for.
+        /// The requested member.
         member: PeerId,
     },
     /// The group needs at least one member.
     #[error("{name} is the last member of the placement group: add another one first")]
     LastMember {
-        /// Its name.
+        /// The member's name.
         name: String,
     },
-    /// A region descriptor that no region can have.
+    /// The region descriptor is invalid.
     #[error("region {region} is malformed: {what}")]
     BadRegion {
-        /// Its id.
+        /// The region's id.
         region: GroupId,
         /// The reason.
         what: String,
     },
-    /// No route leads to it.
+    /// The region is not in the routes.
     #[error("region {region} is not known")]
     UnknownRegion {
-        /// The id asked for.
+        /// The requested region.
         region: GroupId,
     },
     /// A newer description of the region, or of one that overlaps it, is known (M8).
     #[error("region {region} is outdated: {what}")]
     StaleRegion {
-        /// Its id.
+        /// The region's id.
         region: GroupId,
         /// The newer description.
         what: String,
     },
-    /// Settings that make no sense together.
+    /// The settings are invalid or inconsistent.
     #[error("{what}")]
     BadSettings {
         /// One sentence that names the value.
         what: String,
     },
-    /// A count or id out of range.
+    /// A count or id is out of range.
     #[error("{what}")]
     OutOfRange {
         /// One sentence that names the value.

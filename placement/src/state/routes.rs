@@ -1,10 +1,10 @@
-//! Which region holds which key, without overlaps (M1).
+//! The mapping from keys to regions, without overlaps (M1).
 //!
-//! The newest description of a range wins, by its epoch and never by its time of arrival (M8): a
-//! description is outdated if either half of the known epoch of its region is above its own, or
-//! if its version is not above that of another region it overlaps. Legitimate successors always
-//! raise the version (WIRE A4), so an equal one with another id is somebody else's cluster or the
-//! loser of a bootstrap, and is refused, too.
+//! The newest description of a range wins, by epoch and never by arrival time (M8). A description
+//! is stale if either component of its region's known epoch is higher than its own, or if its
+//! version does not exceed that of another region that it overlaps. A legitimate successor always
+//! raises the version (WIRE A4). An equal version with a different id therefore comes from another
+//! cluster or from the loser of a bootstrap, and is also rejected.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,43 +19,43 @@ use super::Refusal;
 /// The regions as last reported, by id and by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
-    /// All regions.
+    /// All regions, by id.
     by_id: BTreeMap<GroupId, Region>,
-    /// Start keys of all regions; the ranges between start and end do not overlap.
+    /// All regions, by start key. Their ranges do not overlap.
     by_start: BTreeMap<Bytes, GroupId>,
 }
 
-/// What [`Routes::insert`] did.
+/// The result of [`Routes::insert`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replaced {
-    /// Regions that are gone because the new one covers part of them.
+    /// The regions removed because the new one overlaps them.
     pub removed: Vec<GroupId>,
-    /// Whether the new region differs from what was known.
+    /// Whether the new region differs from the known description.
     pub changed: bool,
 }
 
 impl Routes {
-    /// How many regions are known.
+    /// Returns the number of regions.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether none is known.
+    /// Returns whether there are no regions.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// A region by its id.
+    /// Returns the region with this id.
     pub fn region(&self, id: GroupId) -> Option<&Region> {
         self.by_id.get(&id)
     }
 
-    /// All regions by id.
+    /// Returns all regions, ordered by id.
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.by_id.values()
     }
 
-    /// The region whose stored bounds contain the key.
+    /// Returns the region whose stored bounds contain the key.
     pub fn at(&self, key: &[u8]) -> Option<&Region> {
         let (_, id) = self
             .by_start
@@ -65,7 +65,7 @@ impl Routes {
         region.contains(key).then_some(region)
     }
 
-    /// The last region that starts below the key.
+    /// Returns the last region that starts below the key.
     pub fn before(&self, key: &[u8]) -> Option<&Region> {
         let (_, id) = self
             .by_start
@@ -74,7 +74,8 @@ impl Routes {
         self.by_id.get(id)
     }
 
-    /// Regions in key order, from the one that contains `key` (or the first after it).
+    /// Returns the regions in key order, starting with the one that contains `key`, or else the
+    /// first after it.
     pub fn from(&self, key: &[u8]) -> impl Iterator<Item = &Region> {
         let first = self.at(key).map_or_else(
             || Bytes::copy_from_slice(key),
@@ -85,7 +86,7 @@ impl Routes {
             .filter_map(|(_, id)| self.by_id.get(id))
     }
 
-    /// Says whether `region` may replace what is known, and why not.
+    /// Checks that `region` is valid and not stale.
     pub fn check(&self, region: &Region) -> Result<(), Refusal> {
         check_shape(region)?;
         if let Some(known) = self.by_id.get(&region.id) {
@@ -117,7 +118,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Puts a region that passed [`Routes::check`] in the place of what it overlaps.
+    /// Inserts a region that passed [`Routes::check`], replacing the regions it overlaps.
     pub fn insert(&mut self, region: Region) -> Replaced {
         let mut replaced = Replaced::default();
         if self.by_id.get(&region.id) == Some(&region) {
@@ -150,7 +151,7 @@ impl Routes {
     }
 }
 
-/// What every description of a region must have, wherever it comes from.
+/// Checks that a region description from any source is well-formed.
 pub(crate) fn check_shape(region: &Region) -> Result<(), Refusal> {
     let bad = |what: String| Refusal::BadRegion {
         region: region.id,

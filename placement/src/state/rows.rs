@@ -1,23 +1,23 @@
-//! The state as rows: what stands in the engine, and how a state is made from it again.
+//! The encoding of the state as rows in the engine, and its restoration from them.
 //!
 //! | key | value |
 //! | --- | --- |
 //! | `a` | users, roles and grants; no row: none |
 //! | `b` | the schedule of backups and their latest results; no row: none |
 //! | `c` | cluster id, next id, timestamp bound, bootstrapped |
-//! | `e` + store id | a store that is to lead nothing: its id |
-//! | `f` + store id | a store that was forgotten: its id |
+//! | `e` + store id | the id of a store whose leaders are evicted |
+//! | `f` + store id | the id of a forgotten store |
 //! | `g` | settings |
-//! | `h` | how far back transactional keys can be read; no row: to the beginning |
+//! | `h` | the safe point and the holds; no row: all history is readable |
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
-//! | `l` | how far placement's time is behind the wall clock; no row: not at all |
+//! | `l` | the lag of placement's time behind the wall clock; no row: 0 |
 //! | `m` + member id | a member |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
-//! | `v` | the cluster version in force; no row: 1 |
-//! | `x` + member id | a member that was removed: as it was |
+//! | `v` | the active cluster version; no row: 1 |
+//! | `x` + member id | the last record of a removed member |
 //!
-//! Ids are big-endian, so rows of a kind are in order. Every value has a format version.
+//! Ids are big-endian, so rows of one kind are sorted by id. Every value has a format version.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -52,45 +52,46 @@ const REMOVED_MEMBER: u8 = b'x';
 /// One stored row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Unique within the group.
+    /// The key, unique within the group.
     pub key: Bytes,
-    /// Versioned.
+    /// The value, which starts with a format version.
     pub value: Bytes,
 }
 
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowChange {
-    /// The row has this value from now on.
+    /// Inserts or replaces the row.
     Put(Row),
-    /// The row is gone.
+    /// Deletes the row.
     Delete {
-        /// Its key.
+        /// The row's key.
         key: Bytes,
     },
 }
 
-/// Why bytes could not be read as a command or a row.
+/// An error in decoding a command or a row.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// They are cut off, or of a later format.
+    /// The bytes are truncated or in a newer format.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// A setting that is unknown here, or has a value that it cannot have here.
+    /// This release does not support a setting or its value.
     #[error("{what}")]
     Setting {
-        /// One sentence that names it.
+        /// One sentence that names the setting.
         what: String,
     },
 }
 
-/// Rows that do not make a state. The data is damaged or from a later release; the process stops.
+/// An error in restoring the state from rows. The data is damaged or from a newer release, and the
+/// process stops.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("row {key:02x?} of the placement state cannot be read: {cause}")]
 pub struct RestoreError {
     /// The row's key.
     pub key: Bytes,
-    /// What is wrong with its value.
+    /// The error in decoding the row's value.
     pub cause: DecodeError,
 }
 
@@ -191,7 +192,7 @@ impl State {
         })
     }
 
-    /// Makes the state from all its rows, in any order.
+    /// Restores the state from all its rows, in any order.
     pub fn restore(rows: impl IntoIterator<Item = Row>) -> Result<State, RestoreError> {
         let mut state = State::default();
         for row in rows {
@@ -253,8 +254,8 @@ impl State {
     }
 }
 
-/// The process of a store or member stands behind its record, if it is known: only from cluster version
-/// 2 on.
+/// Appends the process number to a store's or member's record, if it is known. It is known only
+/// from cluster version 2.
 fn put_process(process: u64, out: &mut Encoder) {
     if process != 0 {
         out.u64(process);

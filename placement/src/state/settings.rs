@@ -1,4 +1,4 @@
-//! What operators tune while the cluster runs, by name.
+//! Named settings that administrators can change while the cluster runs.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,56 +8,57 @@ use tinykv_replica::{Decoder, Encoder};
 use super::levels::{self, Level, Levels};
 use super::rows::DecodeError;
 
-/// How often a store sends its heartbeat; told to it in every reply. Milliseconds.
+/// The interval between store heartbeats in milliseconds. Every heartbeat response includes it.
 pub const STORE_HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 
-/// What an operator may tune while the cluster runs.
+/// The settings that administrators can change while the cluster runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Voters a region should have once enough stores joined. 1 to 7, odd.
+    /// Number of voters per region, once enough stores have joined. An odd number from 1 to 7.
     pub replica_count: u32,
-    /// A store silent for longer than this gets no new peers or leaders, and is named to nobody
-    /// as a leader. Milliseconds.
+    /// Time without a heartbeat after which a store gets no new peers or leaders and is not
+    /// reported to clients as a leader, in milliseconds.
     pub disconnected_after_ms: u64,
-    /// A store silent for longer than this loses its peers to other stores. Milliseconds.
+    /// Time without a heartbeat after which a store's peers are replaced on other stores, in
+    /// milliseconds.
     pub down_after_ms: u64,
-    /// How long a store must have been heard without a gap, and a leader have led, before leaders
-    /// are balanced over them. Milliseconds.
+    /// Time for which a store must have sent heartbeats without a gap, and a leader must have led,
+    /// before leader balancing includes them, in milliseconds.
     pub leader_settle_ms: u64,
-    /// The difference of leader counts between two stores that is left alone. At least 1.
+    /// The tolerated difference between the leader counts of two stores. At least 1.
     pub leader_difference_max: u32,
-    /// Leader transfers running at once in the whole cluster.
+    /// Maximum number of concurrent leader transfers in the cluster.
     pub transfers_max: u32,
-    /// Peers being added to one store at once.
+    /// Maximum number of peers being added to one store at once.
     pub additions_per_store_max: u32,
-    /// Whether a peer that moves takes over from the old one in one joint change of membership.
-    /// Otherwise the region has one voter more for a moment, and needs a larger majority.
+    /// Whether a moved peer replaces the old one in a single joint membership change. Otherwise the
+    /// region briefly has an extra voter and needs a larger majority.
     pub joint_changes: bool,
-    /// The labels that say where a store stands, the widest level first. Replicas of a region are
-    /// kept as far apart as these tell.
+    /// The label keys that describe a store's location, widest level first. A region's replicas are
+    /// kept as far apart as these labels allow.
     pub location_labels: Levels,
-    /// Two replicas of a region are never placed in one domain of this level, nor on a store that
-    /// does not say in which it stands: rather one is missing.
+    /// The level on which a region's replicas must be in different domains. A store without a label
+    /// for it gets no replica either. The region stays short of a replica instead.
     pub isolation_level: Option<Level>,
-    /// Merges of small neighbours running at once in the whole cluster; 0: none are begun but by
-    /// hand.
+    /// Maximum number of concurrent merges of small regions in the cluster. 0 allows only manual
+    /// merges.
     pub merge_limit: u32,
-    /// Of these, those that one store takes part in.
+    /// Maximum number of those merges that involve one store.
     pub merges_per_store_max: u32,
-    /// A region of at most so many MiB is small enough to be merged with a neighbour that is, too.
+    /// Maximum size in MiB of a region that is merged automatically. It applies to both regions.
     pub merge_mib_max: u32,
-    /// And of at most so many keys.
+    /// Maximum number of keys in a region that is merged automatically.
     pub merge_keys_max: u32,
-    /// What two regions may have together that become one. MiB; and never more than two thirds of
-    /// the stores' `--region-split-size`, or they would be split again.
+    /// Maximum combined size of two merged regions in MiB. The size is also limited to two thirds
+    /// of the stores' `--region-split-size`, so that the result is not split again.
     pub merged_mib_max: u32,
-    /// Moves and transfers of hot regions running at once in the whole cluster; 0: hot regions are
-    /// like others.
+    /// Maximum number of concurrent moves and transfers of hot regions in the cluster. With 0, hot
+    /// regions are treated like all others.
     pub hot_limit: u32,
-    /// For so long after a split, and after a member began to lead placement, a region is not
-    /// merged unless by hand. Milliseconds.
+    /// Time after a split, or after a change of the placement leader, during which a region is not
+    /// merged automatically, in milliseconds.
     pub split_merge_interval_ms: u64,
-    /// How long transactional keys can be read as they were. Milliseconds.
+    /// Time for which old versions of transactional keys stay readable, in milliseconds.
     pub gc_life_ms: u64,
 }
 
@@ -86,31 +87,31 @@ impl Default for Settings {
     }
 }
 
-/// The longest time a setting may name: a day. Milliseconds.
+/// Maximum value of a time setting in milliseconds: one day.
 const MILLIS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// The most a setting may allow at once.
+/// Maximum value of a concurrency setting.
 const COUNT_MAX: u32 = 10_000;
 
-/// The largest size a setting may name: a TiB. MiB.
+/// Maximum value of a size setting in MiB: one TiB.
 const MIB_MAX: u32 = 1 << 20;
 
-/// One setting, to be read or changed, and its range.
+/// A mutable reference to one setting, with its valid range.
 enum Place<'a> {
     /// A count.
     Count(&'a mut u32, RangeInclusive<u32>),
     /// A time in milliseconds.
     Millis(&'a mut u64, RangeInclusive<u64>),
-    /// Yes or no.
+    /// A boolean.
     Switch(&'a mut bool),
-    /// Labels that say where a store stands.
+    /// A list of location levels.
     Levels(&'a mut Levels),
-    /// One of those, or none.
+    /// One location level, or none.
     Level(&'a mut Option<Level>),
 }
 
 impl Place<'_> {
-    /// What values it takes.
+    /// Describes the valid values.
     fn wanted(&self) -> String {
         match self {
             Place::Count(_, range) => {
@@ -127,7 +128,7 @@ impl Place<'_> {
         }
     }
 
-    /// Takes the value as it is shown; false if it is none.
+    /// Sets the value from its displayed form. Returns false if it cannot be parsed.
     fn parse(&mut self, value: &str) -> bool {
         match self {
             Place::Count(count, _) => value.parse().map(|value| **count = value).is_ok(),
@@ -162,7 +163,7 @@ impl Place<'_> {
 }
 
 impl Settings {
-    /// All settings by name, in the order in which they are shown.
+    /// The names of all settings, in display order.
     pub const NAMES: [&str; 18] = [
         "replica_count",
         "disconnected_after_ms",
@@ -184,8 +185,8 @@ impl Settings {
         "gc_life_ms",
     ];
 
-    /// So many of them have fixed places in an encoding. The others follow by name, so that a
-    /// release that does not know one says which.
+    /// Number of settings with fixed positions in the encoding. The rest are encoded by name, so
+    /// that a release can name a setting that it does not support.
     const FIXED: usize = 7;
 
     fn place(&mut self, name: &str) -> Option<Place<'_>> {
@@ -217,19 +218,20 @@ impl Settings {
         })
     }
 
-    /// Each setting in turn, in the order in which they are shown.
+    /// Calls `look` on each setting in display order, and collects the results.
     fn each<T>(&self, mut look: impl FnMut(&'static str, Place<'_>) -> T) -> Vec<T> {
         let mut copy = *self;
         let mut look = |name| look(name, copy.place(name).expect("each name has a place"));
         Settings::NAMES.into_iter().map(&mut look).collect()
     }
 
-    /// Names and values, as they are shown.
+    /// Returns the names and displayed values of all settings.
     pub fn list(&self) -> Vec<(&'static str, String)> {
         self.each(|name, place| (name, place.show()))
     }
 
-    /// These settings with one changed; or one sentence that says what would be right.
+    /// Returns a copy with one setting changed, or an error message that describes the valid
+    /// values.
     pub fn with(&self, name: &str, value: &str) -> Result<Settings, String> {
         let mut changed = *self;
         changed.set(name, value)?;
@@ -250,7 +252,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Checks that the values make sense together; the error is one sentence naming the value.
+    /// Checks that the values are in range and consistent. The error is one sentence that names the
+    /// invalid value.
     pub fn validate(&self) -> Result<(), String> {
         let wrong = self.each(|name, place| {
             let sentence = || format!("{name} must be {}, not {}", place.wanted(), place.show());
@@ -303,12 +306,12 @@ impl Settings {
         Duration::from_millis(self.leader_settle_ms)
     }
 
-    /// See [`Settings::merge_mib_max`]. Bytes.
+    /// Returns [`Settings::merge_mib_max`] in bytes.
     pub fn merge_size_max(&self) -> u64 {
         u64::from(self.merge_mib_max) << 20
     }
 
-    /// See [`Settings::merged_mib_max`]. Bytes.
+    /// Returns [`Settings::merged_mib_max`] in bytes.
     pub fn merged_size_max(&self) -> u64 {
         u64::from(self.merged_mib_max) << 20
     }
@@ -327,7 +330,8 @@ impl Settings {
         out.u32(self.transfers_max);
         out.u32(self.additions_per_store_max);
         let mut later = self.list().split_off(Settings::FIXED);
-        // Releases that do not know it can read the others until it is changed.
+        // Omit the default `gc_life_ms`, so that releases without that setting can still read the
+        // others.
         later.retain(|(name, _)| {
             *name != "gc_life_ms" || self.gc_life_ms != Settings::default().gc_life_ms
         });

@@ -1,7 +1,7 @@
-//! Commands about stores: they join, leave, are forgotten, and are kept from leading.
+//! Commands that register, drain and forget stores, and evict their leaders.
 //!
-//! A store is who it registered as (D9): its incarnation never changes, its start number never
-//! falls. One that has left never returns, also when its record is forgotten.
+//! A store must match its registration (D9): its incarnation never changes, and its start number
+//! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
 use tinykv_node::identity::Starts;
 use tinykv_replica::StoreId;
@@ -24,7 +24,7 @@ impl State {
         store.process = starts.last().process;
         self.merge_labels(&mut store)?;
         if let Some(known) = self.stores.get(&store.id) {
-            // A restart neither ends nor begins a drain.
+            // A restart neither starts nor cancels a drain.
             store.life = known.life;
         }
         if self.stores.get(&store.id) != Some(&store) {
@@ -34,8 +34,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// D9: the record fits what is known about its id and its addresses, and what its data directory has
-    /// seen what is known about that.
+    /// Checks a store's record against the registered ids and addresses, and its directory's starts
+    /// against the registered start (D9).
     pub(super) fn check_store(&self, store: &StoreRecord, starts: &Starts) -> Result<(), Refusal> {
         let bad = |what: &str| Refusal::BadStore {
             store: store.id,
@@ -110,7 +110,7 @@ impl State {
             (StoreLife::Serving, StoreLife::Leaving) | (StoreLife::Leaving, StoreLife::Serving) => {
                 true
             }
-            // Only once nothing is left on it.
+            // A store becomes a tombstone only once it has no peers.
             (StoreLife::Leaving, StoreLife::Tombstone) => !held,
             _ => false,
         };
@@ -155,7 +155,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The store is to lead nothing. Somebody must be left who may.
+    /// Forbids leaders on the store. At least one other store must remain allowed to lead.
     pub(super) fn evict_leaders(
         &mut self,
         id: StoreId,
@@ -184,7 +184,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// A store that is there and has not left.
+    /// Checks that the store exists and has not left.
     pub(super) fn check_present(&self, id: StoreId) -> Result<(), Refusal> {
         match self.stores.get(&id).map(|store| store.life) {
             None | Some(StoreLife::Tombstone) => Err(Refusal::UnknownStore { store: id }),

@@ -65,7 +65,7 @@ fn refused(state: &mut State, command: Command) -> Refusal {
     refusal
 }
 
-/// What a data directory has seen, as (start number, process).
+/// Builds a data directory's starts from pairs of start number and process.
 fn starts(seen: &[(u64, u64)]) -> Starts {
     let starts = seen.iter();
     let starts = starts.map(|&(number, process)| Start { number, process });

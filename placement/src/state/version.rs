@@ -1,4 +1,4 @@
-//! The cluster version in force (`tinykv_node::version`).
+//! The active cluster version (`tinykv_node::version`).
 
 use tinykv_node::identity::Starts;
 use tinykv_raft::PeerId;
@@ -7,11 +7,12 @@ use tinykv_replica::StoreId;
 use super::rows::RowChange;
 use super::{Command, MemberRecord, Refusal, Reply, State, StoreLife, StoreRecord};
 
-/// The first version that keeps the starts of stores and members apart.
+/// The first version that distinguishes individual starts of stores and members.
 const STARTS_FROM: u32 = 2;
 
 impl State {
-    /// The command by which a store says who it is, and what its data directory has seen.
+    /// Returns the command that registers a store and, if the version allows, its directory's
+    /// starts.
     pub fn start_store(&self, store: StoreRecord, starts: Starts) -> Command {
         match self.cluster_version >= STARTS_FROM {
             true => Command::StartStore { store, starts },
@@ -19,7 +20,8 @@ impl State {
         }
     }
 
-    /// The same for a member.
+    /// Returns the command that registers a member and, if the version allows, its directory's
+    /// starts.
     pub fn start_member(&self, member: MemberRecord, starts: Starts) -> Command {
         match self.cluster_version >= STARTS_FROM {
             true => Command::StartMember { member, starts },
@@ -27,15 +29,15 @@ impl State {
         }
     }
 
-    /// Stores whose processes have to know the cluster version in force.
+    /// Returns the stores that must support the active cluster version: all except tombstones.
     pub fn present_stores(&self) -> impl Iterator<Item = StoreId> {
         let stores = self.stores.values();
         let present = stores.filter(|store| store.life != StoreLife::Tombstone);
         present.map(|store| store.id)
     }
 
-    /// Only with the consent of every process: one that came since it was asked for is missing in
-    /// the lists, and then nothing changes.
+    /// Raises the cluster version if every process has prepared for it. A process that joined after
+    /// the preparation is missing from the lists, and the command is then rejected.
     pub(super) fn raise_cluster_version(
         &mut self,
         version: u32,

@@ -1,18 +1,20 @@
-//! Placement's time, by which keys expire: the monotonic clock carries it on, the wall clock corrects
-//! it (C3). Pure.
+//! Placement's time, which determines key expiry. The monotonic clock advances it, and the wall
+//! clock corrects it (C3). This module does no I/O.
 //!
-//! A wall clock may jump, once by hours. So the leader never adopts it: time goes on at the pace of the
-//! monotonic clock, a twentieth faster or slower until both agree. The other members hear the leader's
-//! time every second and carry it on, so a new leader goes on with it.
+//! A wall clock can jump, even by hours, so the leader never adopts it directly. Time advances at
+//! the rate of the monotonic clock, a twentieth faster or slower until it matches the wall clock.
+//! The other members fetch the leader's time every second and keep it running, so a new leader
+//! continues from it.
 //!
-//! # With which time a process begins
+//! # The initial time of a process
 //!
-//! A member that starts has heard nothing. When its wall clock fits the persisted bound of the
-//! timestamps, or there is none, it is believed. Otherwise either the clock is wrong, or the cluster
-//! was stopped for a while and the clock is right. The processes that went on know: other members, or
-//! stores, which tell the time that they carried on. While none has answered, time is *undecided*: no
-//! key gets a time to live and none expires. Once all stores say that they know no time, or after
-//! `DECISION_TIME_MAX`, nothing has gone on, and the wall clock is right.
+//! A starting member does not know the time. It trusts its wall clock if that is consistent with
+//! the persisted timestamp bound, or if there is no bound. Otherwise either the clock is wrong, or
+//! it is right and the cluster was stopped for a while. Processes that kept running can decide
+//! this: other members, or stores, which report the time they have kept. Until one responds, time
+//! is *undecided*: no key gets a time to live, and none expires. Once all stores report that they
+//! do not know the time, or after `DECISION_TIME_MAX`, the member concludes that no process kept
+//! running and trusts the wall clock.
 //!
 //! # After a machine was paused
 //!
@@ -20,8 +22,8 @@
 //! persists this *lag*, and a restarted cluster subtracts it from its wall clock. Otherwise a restart
 //! would make time jump, and keys would expire early.
 //!
-//! What stays wrong: when placement and all stores start anew on a machine whose clock is ahead, that
-//! clock is believed.
+//! Known limitation: if placement and all stores restart on a machine whose clock is ahead, that
+//! clock is trusted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,23 +31,25 @@ use std::time::Duration;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::StoreId;
 
-/// While time is corrected it goes by this part faster or slower than the monotonic clock.
+/// During a correction, time runs faster or slower than the monotonic clock by one part in `SLEW`.
 const SLEW: u32 = 20;
 
-/// A wall clock that is farther from placement's time is told to operators.
+/// A larger difference between the wall clock and placement's time is reported to administrators.
 const DIFFERENCE_MAX: Duration = Duration::from_secs(2);
 
-/// How far above the persisted bound a wall clock is believed at a start: the time a restart takes.
+/// Maximum lead of a trusted wall clock over the persisted bound at startup. It allows for the
+/// duration of a restart.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How far below: the bound lies ahead of the time that was served.
+/// Maximum lag of a trusted wall clock behind the persisted bound, which is ahead of the served
+/// time.
 const BOUND_AHEAD_MAX: Duration = Duration::from_secs(4);
 
-/// Stores that went on while placement was away answer by then.
+/// Timeout for reports from stores that kept running while placement was down.
 const DECISION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Placement's time as one member knows it. Times are since the Unix epoch, `now` is the monotonic
-/// clock.
+/// One member's copy of placement's time. Times are since the Unix epoch, except `now`, which is
+/// monotonic.
 #[derive(Clone, Debug, Default)]
 pub struct PhysicalClock {
     state: State,
@@ -55,24 +59,24 @@ pub struct PhysicalClock {
 
 #[derive(Clone, Debug, Default)]
 enum State {
-    /// This process has not heard of any time.
+    /// This process has not learned any time yet.
     #[default]
     Unknown,
-    /// It leads, and waits for stores that may know the time.
+    /// This member is the leader and is waiting for stores that may know the time.
     Undecided {
-        /// Since when.
+        /// The start of the wait.
         since: Duration,
-        /// The persisted bound: time may not begin below.
+        /// The persisted bound, which is the lower limit for the initial time.
         bound: Duration,
-        /// Stores that know no time.
+        /// The stores that reported not knowing the time.
         ignorant: BTreeSet<StoreId>,
     },
-    /// It was `time` at `at`.
+    /// Placement's time was `time` at the monotonic time `at`.
     Known { time: Duration, at: Duration },
 }
 
 impl PhysicalClock {
-    /// The time, carried on from what was known last; `None` while it is not known.
+    /// Returns the time, extrapolated from the last known value, or `None` if it is unknown.
     pub fn at(&self, now: Duration) -> Option<Duration> {
         match &self.state {
             State::Known { time, at } => Some(*time + now.saturating_sub(*at)),
@@ -80,12 +84,12 @@ impl PhysicalClock {
         }
     }
 
-    /// Another member leads, and says what time it is.
+    /// Adopts the time reported by the leader.
     pub fn hear_leader(&mut self, time: Duration, now: Duration) {
         self.state = State::Known { time, at: now };
     }
 
-    /// Whether a process that begins to lead should ask other members for the time first.
+    /// Returns whether a new leader should first request the time from other members.
     pub fn is_doubtful(&self, bound: Duration, wall: Duration) -> bool {
         let fits = bound == Duration::ZERO
             || (wall + BOUND_AHEAD_MAX >= bound && wall <= bound + RESTART_TIME_MAX);
@@ -110,7 +114,7 @@ impl PhysicalClock {
         is_outdated.then_some(lag)
     }
 
-    /// A leadership begins. `bound` is the persisted one of the timestamps.
+    /// Initializes the time at the start of a leadership. `bound` is the persisted timestamp bound.
     pub fn begin(&mut self, bound: Duration, wall: Duration, now: Duration) {
         if self.is_doubtful(bound, wall) {
             self.state = State::Undecided {
@@ -126,7 +130,7 @@ impl PhysicalClock {
         }
     }
 
-    /// A store tells the time that it carried on, if it knows any. `present` are all stores.
+    /// Records the time that a store has kept, or that it knows none. `present` lists all stores.
     pub fn hear_store(
         &mut self,
         store: StoreId,
@@ -141,7 +145,7 @@ impl PhysicalClock {
             return;
         };
         let decided = match told {
-            // It may have been cut off before placement stopped.
+            // The store's time may be stale if it was disconnected before placement stopped.
             Some(time) => time.max(bound.saturating_sub(BOUND_AHEAD_MAX)),
             None => {
                 ignorant.insert(store);
@@ -158,7 +162,8 @@ impl PhysicalClock {
         };
     }
 
-    /// The leader's time, corrected towards its wall clock; `None` while it is undecided.
+    /// Advances the leader's time, correcting it toward the wall clock. Returns `None` while it is
+    /// undecided.
     pub fn follow(&mut self, wall: Duration, now: Duration) -> Option<Duration> {
         let corrected = match &self.state {
             State::Unknown => return None,
@@ -185,8 +190,8 @@ impl PhysicalClock {
         Some(corrected)
     }
 
-    /// By how many milliseconds the wall clock is ahead of placement's time, if that is worth telling;
-    /// 0 otherwise.
+    /// Returns how far the wall clock is ahead of placement's time in milliseconds, or 0 if the
+    /// difference is insignificant.
     pub fn ahead_ms(&self, wall: Duration, now: Duration) -> i64 {
         let millis = |difference: Duration| match difference > DIFFERENCE_MAX {
             true => i64::try_from(difference.as_millis()).unwrap_or(i64::MAX),

@@ -58,7 +58,7 @@ fn the_bound_is_never_reached() {
     assert_eq!(oracle.wanted_bound(1_200), None);
 }
 
-/// What happens to a group of oracles over one persisted bound.
+/// An event in a group of oracles that share one persisted bound.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Draw { count: u32, clock_ms: u64 },
@@ -78,7 +78,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// M9: whatever the clocks say and whoever leads, each batch lies above all before it.
+    /// M9: each batch is above all earlier ones, regardless of clocks and leader changes.
     #[test]
     fn timestamps_strictly_increase(events in prop::collection::vec(event(), 1..200)) {
         let mut members = vec![Oracle::default(); 3];

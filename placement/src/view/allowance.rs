@@ -1,36 +1,36 @@
-//! How many peers may be added to a store at once, by how slow it is for those who wait for it.
+//! Limits the concurrent peer additions to a store according to its slow score.
 //!
-//! A store that gets new peers writes their data beside what clients write. It tells how slow it is
-//! (1 fine, 100 stuck, 0 if it does not tell). From `SLOW` on half of what was allowed is allowed,
-//! again after `PAUSE` if that was not enough; below `FINE` a little more is with every heartbeat,
-//! up to what the settings say. Between the two nothing changes. One peer is always allowed: what is
-//! missing has to come back.
+//! A store writes the data of new peers in addition to client writes. It reports a slow score: 1 is
+//! healthy, 100 is stuck, and 0 means not reported. At `SLOW` or above the limit is halved, and
+//! halved again after `PAUSE` if the store is still slow. Below `FINE` the limit grows a little
+//! with every heartbeat, up to the configured value. In between it does not change. One addition is
+//! always allowed, so that missing replicas can be restored.
 
 use std::time::Duration;
 
 use crate::state::Settings;
 
-/// From this score on a store is slow.
+/// The score at which a store counts as slow.
 const SLOW: u64 = 20;
 
-/// Below this one it may take more.
+/// The score below which the limit grows.
 const FINE: u64 = 10;
 
-/// It takes so long until less work shows.
+/// The time that reduced load needs to show in the score.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// All that the settings allow.
+/// The full configured limit, in thousandths.
 const ALL: u32 = 1_000;
 
-/// What comes back with every heartbeat: all of it within 20 of them.
+/// The share restored per heartbeat. The full limit returns within 20 heartbeats.
 const STEP: u32 = 50;
 
 /// The share of `additions_per_store_max` that a store gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
-    /// Thousandths.
+    /// The share in thousandths.
     share: u32,
-    /// When it was halved last.
+    /// The last time the share was halved.
     halved_at: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// A heartbeat with this score.
+    /// Adjusts the share for the slow score in a heartbeat.
     pub fn hear(&mut self, score: u64, now: Duration) {
         let rests = self
             .halved_at
@@ -57,7 +57,7 @@ impl Allowance {
         }
     }
 
-    /// Peers that may be added at once.
+    /// Returns the maximum number of concurrent peer additions.
     pub fn additions_max(&self, settings: &Settings) -> u32 {
         let all = u64::from(settings.additions_per_store_max);
         let allowed = all * u64::from(self.share) / u64::from(ALL);
@@ -65,7 +65,7 @@ impl Allowance {
         u32::try_from(allowed).unwrap_or(u32::MAX).max(one)
     }
 
-    /// Whether that is less than the settings say.
+    /// Returns whether the limit is below the configured value.
     pub fn is_reduced(&self, settings: &Settings) -> bool {
         self.additions_max(settings) < settings.additions_per_store_max
     }
@@ -75,7 +75,7 @@ impl Allowance {
 mod tests {
     use super::*;
 
-    /// What is allowed after a heartbeat a second with each of these scores.
+    /// Returns the limit after each of these scores, at one heartbeat per second.
     fn allowed(scores: &[u64]) -> Vec<u32> {
         let (settings, mut allowance) = (Settings::default(), Allowance::default());
         let seconds = (1..).map(Duration::from_secs);

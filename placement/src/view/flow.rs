@@ -1,31 +1,31 @@
-//! How much is read and written, per second, decayed over time.
+//! Read and write rates per second, with decay over time.
 //!
-//! What a heartbeat counted over an interval outweighs what was known before, the more the longer
-//! the interval: after `MEMORY` both weigh the same. What is not heard of any more fades likewise.
-//! Whole numbers throughout, so that equal reports give equal flows everywhere.
+//! The weight of a heartbeat's counts grows with the length of its interval. At `MEMORY`, it equals
+//! the weight of all earlier reports. Without reports, the rate decays in the same way. All
+//! arithmetic uses integers, so that equal reports give equal rates on every machine.
 
 use std::time::Duration;
 
-/// A report that counted over as long as this weighs as much as all before it.
+/// The interval at which one report weighs as much as all earlier ones.
 const MEMORY: Duration = Duration::from_secs(30);
 
-/// Regions at rest report every ten seconds; a silence up to this says nothing.
+/// Silence up to this duration causes no decay, because idle regions report only every ten seconds.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// What serving a key costs beside its bytes, as bytes.
+/// The fixed cost of serving one key, expressed in bytes.
 const KEY_COST: u64 = 256;
 
-/// Bytes and keys, counted or per second.
+/// Bytes and keys, as a total or a rate per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
-    /// Bytes.
+    /// Number of bytes.
     pub bytes: u64,
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
 }
 
 impl Amount {
-    /// One number for both: bytes, and for every key as many as serving one costs.
+    /// Returns the combined load: the bytes plus a fixed cost per key.
     pub fn load(self) -> u64 {
         let keys = self.keys.saturating_mul(KEY_COST);
         self.bytes.saturating_add(keys)
@@ -39,30 +39,30 @@ impl Amount {
     }
 }
 
-/// What was read and written while it was counted.
+/// The read and write traffic during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Out.
+    /// The amount read.
     pub read: Amount,
-    /// In.
+    /// The amount written.
     pub written: Amount,
-    /// For how long; not zero.
+    /// The length of the interval, which is never zero.
     pub over: Duration,
 }
 
-/// A flow per second.
+/// Read and write rates per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// Out.
+    /// The read rate.
     pub read: Amount,
-    /// In.
+    /// The write rate.
     pub written: Amount,
-    /// When it was heard of last.
+    /// The time of the last report.
     heard_at: Duration,
 }
 
 impl Flow {
-    /// Takes a report in.
+    /// Adds a report to the moving average.
     pub fn hear(&mut self, counted: Counted, now: Duration) {
         let over = counted.over.as_millis().max(1);
         let weigh = |known: u64, count: u64| {
@@ -78,7 +78,7 @@ impl Flow {
         };
     }
 
-    /// As it is now, if it is not heard of any more.
+    /// Returns the rates at `now`, decayed by the time since the last report.
     pub fn at(self, now: Duration) -> Flow {
         let silence = now.saturating_sub(self.heard_at).saturating_sub(GRACE);
         let fade = |known: u64, _| {
@@ -92,7 +92,7 @@ impl Flow {
         }
     }
 
-    /// One number for all of it.
+    /// Returns the combined read and write load.
     pub fn load(self) -> u64 {
         self.read.load().saturating_add(self.written.load())
     }

@@ -1,7 +1,7 @@
-//! Which stores cannot reach which others, as they told.
+//! Connectivity failures between stores, as reported in their heartbeats.
 //!
-//! A store tells only of those that it has, or had lately, something to say to. What it told counts until
-//! its next heartbeat, or for [`TOLD_FOR`].
+//! A store reports only stores that it currently or recently needed to contact. A report is valid
+//! until the store's next heartbeat, and at most for [`TOLD_FOR`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,29 +10,29 @@ use tinykv_replica::StoreId;
 
 use super::RegionView;
 
-/// For so long it counts that a store could not be reached.
+/// Time after which a report of an unreachable store expires.
 const TOLD_FOR: Duration = Duration::from_secs(10);
 
-/// A store that another one cannot reach, as that one tells.
+/// One store's report that it cannot reach another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreached {
-    /// The store that is not reached.
+    /// The unreachable store.
     pub store: StoreId,
-    /// Where it was tried, host:port.
+    /// The address that was tried, as `host:port`.
     pub address: String,
-    /// What the last attempt came to.
+    /// The error of the last attempt.
     pub reason: String,
 }
 
-/// What all stores told lately. Bounded by the pairs of stores.
+/// The recent reports of all stores. Its size is bounded by the number of store pairs.
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
-    /// By the store that is not reached and the one that told, with when it did last.
+    /// The latest report and its time, keyed by the unreachable store and the reporting store.
     told: BTreeMap<(StoreId, StoreId), (Unreached, Duration)>,
 }
 
 impl Reach {
-    /// A store told which others it cannot reach.
+    /// Replaces the list of stores that `from` cannot reach.
     pub(super) fn hear(&mut self, from: StoreId, unreached: &[Unreached], now: Duration) {
         self.told
             .retain(|(_, by), (_, at)| *by != from && *at + TOLD_FOR > now);
@@ -41,18 +41,18 @@ impl Reach {
         }
     }
 
-    /// The store is reached elsewhere from now on, or is gone.
+    /// Discards the reports about a store that has a new address or has left.
     pub(super) fn forget(&mut self, store: StoreId) {
         self.told.retain(|(unreached, _), _| *unreached != store);
     }
 
-    /// Whether `from` told that it cannot reach the store.
+    /// Returns whether `from` has reported that it cannot reach `store`.
     pub fn is_cut(&self, from: StoreId, store: StoreId, now: Duration) -> bool {
         let told = self.told.get(&(store, from));
         told.is_some_and(|(_, at)| *at + TOLD_FOR > now)
     }
 
-    /// The stores that cannot reach this one, and what they met.
+    /// Returns the stores that cannot reach `store`, with their reports.
     pub fn unreached_by(
         &self,
         store: StoreId,
@@ -64,7 +64,7 @@ impl Reach {
         told.map(|((_, from), (unreached, _))| (*from, unreached))
     }
 
-    /// The stores that most others cannot reach which have something to say to them.
+    /// Returns the stores that are unreachable from most of the stores that need to contact them.
     pub fn out_of_reach<'a>(
         &self,
         regions: impl Iterator<Item = &'a RegionView>,

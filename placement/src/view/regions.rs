@@ -1,4 +1,4 @@
-//! What the leaders of regions report.
+//! The state of regions, as reported by their leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,51 +9,51 @@ use tinykv_replica::{Peer, PeerRole, Region, StoreId};
 
 use super::flow::{Counted, Flow};
 
-/// A region as the leader of placement knows it.
+/// A region as the placement leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionView {
-    /// From the routes: the newest description known.
+    /// The newest description of the region, from the routes.
     pub region: Region,
-    /// Who leads it, while that is sure.
+    /// The region's leader, if it is known with certainty.
     pub leader: Option<Peer>,
-    /// The largest Raft term heard of; 0 before the first heartbeat.
+    /// The highest reported Raft term, or 0 before the first heartbeat.
     pub term: Term,
-    /// Since when `leader` has led.
+    /// The time since which `leader` has been the leader.
     pub leader_since: Duration,
-    /// When it was cut, or began to be, as far as this leadership of placement saw that.
+    /// The time of the region's creation or last split, if this placement leadership observed it.
     pub cut_at: Option<Duration>,
-    /// When it was last heard; `None` if never in this leadership of placement.
+    /// The time of the last heartbeat, or `None` if this placement leadership has received none.
     pub heard_at: Option<Duration>,
     /// Peers that are not caught up.
     pub pending: BTreeSet<PeerId>,
-    /// Peers that do not answer their leader, and for how long.
+    /// Peers that do not respond to their leader, with the duration of their silence.
     pub down: BTreeMap<PeerId, Duration>,
-    /// Sizes, and what was counted last.
+    /// The size and traffic from the last heartbeat.
     pub stats: RegionStats,
-    /// What is read and written.
+    /// The read and write rates.
     pub flow: Flow,
 }
 
-/// What a heartbeat says about the data of a region.
+/// The statistics in a region heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionStats {
     /// Approximate size in bytes.
     pub size_bytes: u64,
     /// Approximate number of keys.
     pub keys: u64,
-    /// What was read and written lately, unless nothing is said of that.
+    /// The recent read and write traffic, if reported.
     pub counted: Option<Counted>,
-    /// Why its leader has just refused to split it in the middle.
+    /// The reason why the leader has just refused to split the region in the middle, if it has.
     pub indivisible: Option<Indivisible>,
 }
 
-/// Why a region cannot be split in the middle. `Display` is one sentence.
+/// The reason why a region cannot be split in the middle. `Display` gives one sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Indivisible {
     /// No key leaves data on both sides.
     #[error("the region is too small to have a middle; name a key to split there")]
     TooSmall,
-    /// Its keys are meant to stay in one region.
+    /// The region's keys must stay in one region.
     #[error("all keys of the region have one tag or one kept prefix, which keeps them together")]
     KeptTogether,
 }
@@ -61,34 +61,34 @@ pub enum Indivisible {
 /// One heartbeat of a region's leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionReport {
-    /// Its description as the leader has it applied.
+    /// The region's description, as applied on the leader.
     pub region: Region,
-    /// The sender.
+    /// The leader that sent the heartbeat.
     pub leader: Peer,
-    /// The term it leads in.
+    /// The leader's term.
     pub term: Term,
     /// Peers that are not caught up.
     pub pending: BTreeSet<PeerId>,
-    /// Peers that do not answer, and for how long.
+    /// Peers that do not respond, with the duration of their silence.
     pub down: BTreeMap<PeerId, Duration>,
-    /// Sizes and flows.
+    /// The region's size and traffic.
     pub stats: RegionStats,
 }
 
-/// The heartbeat comes from a leader that has been deposed.
+/// The error for a heartbeat from a deposed leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("region {region} was heard in term {known}, this heartbeat is of term {found}")]
 pub struct StaleTerm {
     /// The region.
     pub region: GroupId,
-    /// The term heard of before.
+    /// The highest term reported before.
     pub known: Term,
     /// The term of the refused heartbeat.
     pub found: Term,
 }
 
 impl RegionView {
-    /// A region known from the routes only.
+    /// Creates the view of a region that is known only from the routes.
     pub fn unheard(region: Region) -> RegionView {
         RegionView {
             region,
@@ -117,7 +117,7 @@ impl RegionView {
         self.term = report.term;
         self.leader = Some(report.leader);
         self.heard_at = Some(now);
-        // The newer description is in the routes already, unless another one overtook it.
+        // The reported description is already in the routes, unless a newer one has superseded it.
         if !report.region.epoch.is_behind(self.region.epoch) {
             self.region = report.region;
         }
@@ -130,8 +130,8 @@ impl RegionView {
         Ok(())
     }
 
-    /// Whether a report may be believed: not of an earlier term, and not of the same term under
-    /// another leader (R1 allows one per term, so that one is mistaken or lying).
+    /// Rejects a report from an earlier term, or from a different leader in the same term. R1
+    /// allows one leader per term, so such a report must be wrong.
     pub fn check_term(&self, report: &RegionReport) -> Result<(), StaleTerm> {
         let other_leader = self
             .leader
@@ -146,7 +146,7 @@ impl RegionView {
         Ok(())
     }
 
-    /// The routes describe it so.
+    /// Updates the description from the routes, and records the time if the range has shrunk.
     pub(super) fn follow(&mut self, region: &Region, now: Duration) {
         let (new, old) = (region, &self.region);
         let keeps_end = new.end.is_empty() || (!old.end.is_empty() && old.end <= new.end);
@@ -162,7 +162,7 @@ impl RegionView {
         }
     }
 
-    /// Peers that vote, in either half of a joint configuration.
+    /// Returns the voters, including those in either half of a joint configuration.
     pub fn voters(&self) -> impl Iterator<Item = Peer> {
         self.region
             .peers
@@ -171,7 +171,7 @@ impl RegionView {
             .filter(|peer| peer.role != PeerRole::Learner)
     }
 
-    /// Peers that only learn.
+    /// Returns the learners.
     pub fn learners(&self) -> impl Iterator<Item = Peer> {
         self.region
             .peers
@@ -180,12 +180,13 @@ impl RegionView {
             .filter(|peer| peer.role == PeerRole::Learner)
     }
 
-    /// Whether a change of membership is half-way; nothing is scheduled until it is over.
+    /// Returns whether the region is in a joint configuration. Nothing is scheduled until it leaves
+    /// it.
     pub fn is_joint(&self) -> bool {
         self.region.peers.iter().any(|peer| peer.role.is_joint())
     }
 
-    /// Whether the leader says that the peer answers and is caught up.
+    /// Returns whether the leader reports the peer as responsive and caught up.
     pub fn is_current(&self, peer: PeerId) -> bool {
         !self.pending.contains(&peer) && !self.down.contains_key(&peer)
     }

@@ -1,4 +1,4 @@
-//! How stores do, by their heartbeats and their silence.
+//! The health of stores, derived from their heartbeats or the lack of them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,35 +14,37 @@ use crate::state::{Settings, StoreLife, StoreRecord};
 /// A store as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreView {
-    /// From the replicated state.
+    /// The store's record from the replicated state.
     pub record: StoreRecord,
-    /// Since when this leadership knows of it.
+    /// The time at which this leadership learned of the store.
     pub known_since: Duration,
-    /// How long it was silent by then, as far as the leaders of regions told. So the silence of a store
-    /// that died does not begin anew with each leader of placement.
+    /// The store's silence before `known_since`, as reported by region leaders. It keeps the
+    /// silence of a dead store from restarting with each placement leader.
     pub silent_before: Duration,
-    /// When it was last heard; `None` if never in this leadership.
+    /// The time of the last heartbeat, or `None` if this leadership has received none.
     pub heard_at: Option<Duration>,
-    /// Since when it is heard without a gap longer than `disconnected_after` and without a lost
-    /// stream.
+    /// The time since which heartbeats have arrived without a gap longer than `disconnected_after`
+    /// and without a lost stream.
     pub steady_since: Option<Duration>,
-    /// Its stream of region heartbeats broke and it was not heard since: it has probably died.
+    /// Whether the store's region heartbeat stream broke and it has been silent since, which
+    /// suggests that it has died.
     pub is_suspect: bool,
-    /// What its last heartbeat said.
+    /// The statistics from the last heartbeat.
     pub stats: StoreStats,
-    /// Peers on it that it reported as damaged: those it had of these regions when it began to.
-    /// Who takes the place of one later is not damaged by an older report (D6).
+    /// The peers that the store reported as damaged, as of the first report for each region. An
+    /// older report thus never applies to a replacement peer (D6).
     pub damaged: BTreeMap<GroupId, PeerId>,
-    /// How many peers it may get at once.
+    /// The store's limit on concurrent peer additions.
     pub allowance: Allowance,
 }
 
-/// How long a new leader waits for what stores say of their readers.
+/// Maximum time that a new leader waits for stores to report their readers.
 const READERS_TOLD_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl ClusterView {
-    /// The earliest time in milliseconds as of which a store reads transactional keys; the end of time if there is no
-    /// such reader, and `None` while a store may not have told yet.
+    /// Returns the earliest time, in milliseconds, as of which any store is reading transactional
+    /// keys. Returns `u64::MAX` if there is no such reader, and `None` while a store may not have
+    /// reported yet.
     pub fn read_from_ms(&self, now: Duration) -> Option<u64> {
         let may_tell = |store: &&StoreView| {
             let silent = now.saturating_sub(store.known_since);
@@ -60,7 +62,7 @@ impl ClusterView {
     }
 }
 
-/// What a store says of itself.
+/// The statistics that a store reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
     /// The size of its file system in bytes; 0 if it is unknown.
@@ -69,27 +71,29 @@ pub struct StoreStats {
     pub capacity_bytes: u64,
     /// Free bytes.
     pub available_bytes: u64,
-    /// Bytes its data takes.
+    /// The size of the store's data in bytes.
     pub used_bytes: u64,
-    /// It cannot take more work now.
+    /// Whether the store currently cannot take more work.
     pub is_busy: bool,
-    /// Its disk has no room for writes.
+    /// Whether the store's disk has no room for writes.
     pub is_out_of_space: bool,
-    /// For how long its disk has been stalled, in milliseconds: it takes no leaders and no peers.
+    /// The duration of the current disk stall in milliseconds. A stalled store gets no leaders or
+    /// peers.
     pub stalled_ms: Option<u64>,
-    /// Why its flushes or compactions fail; empty if they work.
+    /// The error of failing flushes or compactions. Empty if they succeed.
     pub maintenance_failure: String,
-    /// It is going down in order: it takes no leaders and no peers.
+    /// Whether the store is shutting down gracefully. It then gets no leaders or peers.
     pub is_stopping: bool,
-    /// Regions whose replica there is damaged and must be replaced (D6).
+    /// Regions whose replica on the store is damaged and must be replaced (D6).
     pub damaged_regions: Vec<u64>,
-    /// How slow it is for those who wait for it: 1 fine, 100 stuck, 0 if it does not tell.
+    /// The store's slow score: 1 is healthy, 100 is stuck, and 0 means not reported.
     pub slow_score: u64,
-    /// Transactional keys are read there as they were at this time in milliseconds, long ago.
+    /// The time in milliseconds as of which a long-running reader on the store reads transactional
+    /// keys.
     pub read_from_ms: Option<u64>,
-    /// From where on it splits regions by itself.
+    /// The thresholds at which the store splits regions automatically.
     pub splits: SplitThresholds,
-    /// Stores that it has peers with and cannot reach.
+    /// The stores that share regions with this one and are unreachable from it.
     pub unreached: Vec<Unreached>,
 }
 
@@ -100,19 +104,19 @@ impl StoreStats {
     }
 }
 
-/// From where on a store splits a region by itself; 0: never for that reason, or not told.
+/// The thresholds at which a store splits a region automatically. 0 means disabled or not reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SplitThresholds {
     /// Bytes on disk.
     pub size_bytes: u64,
-    /// Requests a second.
+    /// Requests per second.
     pub requests_per_s: u64,
-    /// Bytes a second, in and out.
+    /// Bytes read and written per second.
     pub bytes_per_s: u64,
 }
 
 impl SplitThresholds {
-    /// What splits with one of the two.
+    /// Returns the lower of each pair of thresholds, ignoring those that are 0.
     #[must_use]
     pub fn lowest(self, other: SplitThresholds) -> SplitThresholds {
         let lowest = |one: u64, other: u64| match (one, other) {
@@ -127,23 +131,25 @@ impl SplitThresholds {
     }
 }
 
-/// What follows from a store's life and its silence.
+/// A store's state, derived from its lifecycle state and its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoreState {
-    /// Never joined.
+    /// The store never joined.
     Unknown,
-    /// Joined, or known to this leadership, a moment ago, and not heard yet: no new peers.
+    /// The store just joined or became known to this leadership, and has sent no heartbeat yet. It
+    /// gets no new peers.
     Joined,
-    /// Heard lately.
+    /// The store sent a heartbeat recently.
     Up,
-    /// Silent for longer than `disconnected_after`, or its stream broke and it was not heard
-    /// since: no new peers, no leaders. So is a store that died before this leadership began.
+    /// The store has been silent for longer than `disconnected_after`, or since its stream broke.
+    /// It gets no new peers or leaders. This includes a store that died before this leadership
+    /// started.
     Disconnected,
-    /// Silent for longer than `down_after`: its peers are replaced.
+    /// The store has been silent for longer than `down_after`. Its peers are replaced.
     Down,
-    /// Heard lately and leaving: its peers are moved away.
+    /// The store is alive and being drained. Its peers are moved away.
     Offline,
-    /// Gone for good.
+    /// The store has left permanently.
     Tombstone,
 }
 
@@ -175,19 +181,20 @@ impl StoreView {
         self.stats = stats;
     }
 
-    /// It said anything at all.
+    /// Records that any message was received from the store.
     pub(super) fn on_sign_of_life(&mut self, now: Duration) {
         self.is_suspect = false;
         self.steady_since.get_or_insert(now);
     }
 
-    /// Its stream broke. Until it is heard again nobody is sent to it.
+    /// Records that the store's stream broke. No client is sent to it until it reports again.
     pub(super) fn on_stream_ended(&mut self) {
         self.is_suspect = true;
         self.steady_since = None;
     }
 
-    /// The leader of a region has not heard of its peer there for so long.
+    /// Records that a region's leader has had no response from its peer on this store for
+    /// `silence`.
     pub(super) fn on_missed(&mut self, silence: Duration, now: Duration) {
         if self.heard_at.is_none() {
             let before = silence.saturating_sub(now.saturating_sub(self.known_since));
@@ -195,7 +202,7 @@ impl StoreView {
         }
     }
 
-    /// How long it has been silent, as far as is known.
+    /// Returns the known duration of the store's silence.
     pub fn silence(&self, now: Duration) -> Duration {
         match self.heard_at {
             Some(heard) => now.saturating_sub(heard),
@@ -203,10 +210,11 @@ impl StoreView {
         }
     }
 
-    /// See [`StoreState`].
+    /// Returns the store's current [`StoreState`].
     pub fn state(&self, settings: &Settings, now: Duration) -> StoreState {
         let silence = self.silence(now);
-        // Others may not reach it while it is well, so it gets the time to be heard in any case.
+        // A healthy store may be unreachable from other stores, so it always gets time for its
+        // first heartbeat.
         let is_expected = self.heard_at.is_none()
             && now.saturating_sub(self.known_since) <= settings.disconnected_after();
         if self.record.life == StoreLife::Tombstone {
@@ -224,7 +232,7 @@ impl StoreView {
         }
     }
 
-    /// Whether it has been heard for `leader_settle` without a gap.
+    /// Returns whether the store has sent heartbeats without a gap for `leader_settle`.
     pub fn is_steady(&self, settings: &Settings, now: Duration) -> bool {
         self.steady_since
             .is_some_and(|since| now.saturating_sub(since) >= settings.leader_settle())

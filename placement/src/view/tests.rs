@@ -1,4 +1,4 @@
-//! What heartbeats and silence make of stores and regions.
+//! Tests how heartbeats and silence affect the state of stores and regions.
 
 use std::collections::BTreeMap;
 

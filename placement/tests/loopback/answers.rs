@@ -1,4 +1,4 @@
-//! What calls answer, and what they refuse.
+//! Tests the responses and the errors of RPCs.
 
 use tinykv_keys::memcomparable;
 use tinykv_node::version::CLUSTER_VERSION_MAX;

@@ -58,7 +58,7 @@ impl Placement {
         }
     }
 
-    /// Waits until the group has a leader, whoever that is; returns its URL.
+    /// Waits until the group has a leader, and returns its URL.
     pub(crate) async fn await_leader(&mut self) -> String {
         let mut client = self.client().await;
         let members = client.get_members(pdpb::GetMembersRequest::default()).await;
@@ -156,7 +156,7 @@ pub(crate) struct Store {
     pub(crate) id: u64,
     pub(crate) incarnation: u64,
     pub(crate) start: u64,
-    /// What its data directory has seen; nothing in a store of an old release.
+    /// The starts recorded in the store's data directory. Empty for a store of an old release.
     pub(crate) starts: Starts,
     pub(crate) cluster_id: u64,
     pub(crate) client: PdClient<Channel>,
@@ -266,7 +266,7 @@ impl Store {
     }
 }
 
-/// Waits until another process has come to something: it tells nobody, so it is asked again.
+/// Polls `ask` until it returns a value, because another process sends no notification.
 pub(crate) async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let waited = tokio::time::timeout(LIMIT, async {
         loop {

@@ -1,5 +1,5 @@
-//! A data directory was copied, and both copies are started (D9): whichever placement let in first goes
-//! on, the other one is refused.
+//! Tests two started copies of one data directory (D9). The copy that placement admits first
+//! continues, and the other is rejected.
 
 use tinykv_node::identity::{Start, Starts};
 use tinykv_proto::pdpb::ErrorType;

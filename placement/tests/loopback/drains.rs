@@ -63,7 +63,7 @@ impl Hand {
     }
 }
 
-/// A cluster of so many stores, all heard; the first of them founded it.
+/// Creates a cluster of `count` stores that have all sent a heartbeat. The first one bootstraps it.
 async fn stores(placement: &Placement, count: usize) -> Vec<Store> {
     let mut stores = vec![placement.bootstrap().await.0];
     for _ in 1..count {

@@ -17,12 +17,12 @@ use super::cluster::{LIMIT, Store, error, eventually};
 use super::heartbeats::Link;
 use super::processes::{Processes, client, get_members};
 
-/// What all askers share.
+/// The state shared by all clients.
 struct Load {
     addresses: Vec<String>,
     cluster_id: u64,
     stopped: AtomicBool,
-    /// How many answers came.
+    /// Number of responses received.
     answers: watch::Sender<u64>,
 }
 
@@ -34,7 +34,7 @@ impl Load {
         })
     }
 
-    /// Where the leader is, as whoever answers says.
+    /// Returns the leader's address, as reported by any member that responds.
     async fn leader(&self) -> String {
         eventually("somebody names a leader", async || {
             for address in &self.addresses {
@@ -48,7 +48,7 @@ impl Load {
         .await
     }
 
-    /// One call that is made again, at whoever leads then, until it is answered.
+    /// Retries a call on the current leader until it gets a response.
     async fn call<T>(&self, what: &str, call: impl AsyncFn(String) -> Option<T>) -> T {
         let answer = eventually(what, async || call(self.leader().await).await).await;
         self.answers.send_modify(|count| *count += 1);
@@ -125,7 +125,7 @@ impl Load {
     }
 }
 
-/// A store that has founded the cluster, talking to whoever leads.
+/// Bootstraps the cluster with a store that is connected to the leader.
 async fn found(group: &Processes, leader: usize) -> (Store, Vec<metapb::Region>) {
     let mut client = client(&group.addresses[leader]).await.expect("it leads");
     let request = pdpb::AllocIdRequest {
@@ -187,7 +187,7 @@ async fn leaders_killed_under_load_lose_and_repeat_nothing() {
     let timestamps = async { tokio::join!(load.timestamps(), load.timestamps()) };
     let routes = async { tokio::join!(load.routes(&regions), load.routes(&regions)) };
     let ((), ids, timestamps, _) = tokio::join!(faults, ids, timestamps, routes);
-    // Each asker waits for an answer before it asks again: what it sees only grows.
+    // Each client waits for a response before its next request, so its values only increase.
     for seen in [&timestamps.0, &timestamps.1, &ids.0, &ids.1] {
         assert!(seen.is_sorted());
     }
@@ -199,8 +199,8 @@ async fn leaders_killed_under_load_lose_and_repeat_nothing() {
     }
 }
 
-/// A member that led before and leads again goes on above what others handed out meanwhile, not
-/// with what it had left.
+/// A member that becomes leader again continues above the ids that others allocated in the
+/// meantime, and discards its old range.
 #[tokio::test]
 async fn ids_rise_from_leader_to_leader() {
     let mut group = Processes::start().await;

@@ -1,4 +1,4 @@
-//! What operators ask of placement; each test adds the calls it needs.
+//! A client for administrative calls to placement. Each test adds the calls that it needs.
 
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tonic::transport::Channel;

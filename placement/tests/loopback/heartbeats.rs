@@ -45,8 +45,8 @@ impl Link {
             .expect("the stream is open");
     }
 
-    /// Waits until all that was reported is heard: placement takes heartbeats in order, and says
-    /// no to one of a term that nobody leads in.
+    /// Waits until all earlier reports are processed. Placement handles heartbeats in order, so
+    /// this sends one with an invalid term and waits for its rejection.
     pub(crate) async fn heard(&mut self, region: &metapb::Region) {
         self.report(region, 0, &[]).await;
         let (_, sentence) = error(self.answer().await.header).expect("nobody leads in term 0");
@@ -122,10 +122,10 @@ fn with_voter(region: &metapb::Region, id: u64, store: &Store) -> metapb::Region
     grown
 }
 
-/// How often stores beat.
+/// The interval between store heartbeats.
 const STORE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Three stores that carry out every order at once, and report as leaders do.
+/// Three stores that execute every order immediately and report like leaders.
 struct Obedient {
     links: BTreeMap<u64, Link>,
     regions: BTreeMap<u64, metapb::Region>,
@@ -328,7 +328,7 @@ async fn stale_heartbeats_are_refused_and_change_nothing() {
     placement.stop().await;
 }
 
-/// Whoever looks while nobody leads is answered as soon as somebody does.
+/// A lookup for a region without a leader returns as soon as one is known.
 #[tokio::test]
 async fn a_look_up_waits_for_the_new_leader() {
     let data = directory();
@@ -341,7 +341,7 @@ async fn a_look_up_waits_for_the_new_leader() {
     link.heard(&known).await;
     let found = region(&placement, known.id).await;
     assert_eq!(found.leader.map(|leader| leader.store_id), Some(store.id));
-    // The store ends, and its stream with it: nobody is known to lead.
+    // The store stops and its stream ends, so the region has no known leader.
     link.end().await;
     let look = region(&placement, known.id);
     let elect = async {

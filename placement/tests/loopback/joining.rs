@@ -1,5 +1,5 @@
-//! Members come and go while the group works: whoever leads, ids go on rising, and who was removed
-//! stays out.
+//! Tests adding and removing members without downtime. Ids keep increasing across leaders, and a
+//! removed member cannot rejoin.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -76,7 +76,7 @@ impl Group {
         child.wait().expect("it has ended");
     }
 
-    /// What the leader says, whoever that is.
+    /// Sends the request to the current leader and returns its response.
     async fn change(&self, change: Option<Change>) -> ChangeMembersResponse {
         eventually("the leader answers", async || {
             self.try_change(change.clone()).await
@@ -160,7 +160,7 @@ impl Group {
         .await
     }
 
-    /// An id that nobody has had.
+    /// Allocates an id and checks that it is new.
     async fn take_id(&mut self) {
         let id = eventually("an id", async || {
             for (_, address, _, child) in &self.members {
@@ -236,7 +236,7 @@ async fn all_members_are_replaced_one_by_one() {
     assert_eq!(status.code(), Some(3), "{said}");
     assert!(said.contains("removed from the placement group"), "{said}");
 
-    // Nobody of those that founded the group is left; who leads may die, and all may.
+    // No founding member is left. The group survives the failure of its leader, and of all members.
     let leader = group.leader().await;
     group.kill(&leader);
     group.take_id().await;
@@ -300,7 +300,7 @@ async fn what_cannot_be_is_refused_in_a_sentence() {
         assert!(said.contains("all addresses of a host"), "{said}");
     }
 
-    // Nobody invited it.
+    // This member was not invited.
     let stranger = directory();
     let address = free_addresses(1).remove(0);
     let contact = group.address("a").to_owned();

@@ -1,4 +1,5 @@
-//! A group of three: whoever leads, ids and timestamps go on where the last leader stopped (M9).
+//! Tests a group of three, in which each leader continues ids and timestamps where the previous one
+//! stopped (M9).
 
 use tinykv_proto::pdpb;
 use tonic::Code;
@@ -6,8 +7,8 @@ use tonic::Code;
 use super::cluster::{Placement, directory, error, eventually};
 use super::timestamps::draw;
 
-/// Addresses nobody listens on. Somebody may take one before a member does; then the test fails
-/// at once with a sentence that says so.
+/// Returns unused addresses. If another process takes one before a member does, the test fails
+/// immediately with a clear message.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
     let ports = crate::ports::free_ports(count).expect("free ports");
     let address = |port| format!("127.0.0.1:{port}");
@@ -92,7 +93,7 @@ async fn nothing_repeats_when_the_leader_changes() {
         }
         ids.extend(serving.ids(5).await);
         serving.stop().await;
-        // The others go on without it; then it comes back and follows.
+        // The others continue without the member. It then restarts as a follower.
         let next = members.iter_mut().flatten().next().expect("two are left");
         eventually("another leader", async || {
             let request = pdpb::GetMembersRequest::default();

@@ -1,4 +1,4 @@
-//! Merges: from the request to the order, and to a route that is gone for good.
+//! Tests merges, from the request through the order to the permanent removal of the route.
 
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::ErrorType;
@@ -31,7 +31,7 @@ async fn three_parts(placement: &Placement) -> (Store, Vec<metapb::Region>, Link
     (store, parts, link)
 }
 
-/// The region as it is after so many changes of its range; a freeze counts as one of its peers, too.
+/// Returns the region after `changes` range changes. A freeze also counts as a membership change.
 fn changed(region: &metapb::Region, changes: u64, conf_changes: u64) -> metapb::Region {
     let mut changed = region.clone();
     let epoch = changed.region_epoch.as_mut().expect("an epoch");
@@ -81,7 +81,7 @@ async fn a_merge_by_hand_is_ordered_and_the_source_is_gone_for_good() {
     let listed = hand.list(begun.id).await.expect("remembered");
     assert_eq!(listed[0].state, "success", "{}", listed[0].outcome);
 
-    // Whoever asks is told of the one region, and what the source still says is not believed.
+    // Lookups return the merged region, and further reports from the source are rejected.
     assert_eq!(at(&placement, b"h").await, merged);
     assert_eq!(region(&placement, source.id).await.region, None);
     let found = region(&placement, merged.id).await;

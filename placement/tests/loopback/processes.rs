@@ -96,7 +96,7 @@ impl Processes {
         self.members[member].is_some() && !self.paused[member]
     }
 
-    /// Has the member stand still, or go on.
+    /// Pauses or resumes the member.
     pub(crate) async fn pause(&mut self, member: usize, paused: bool) {
         let child = self.members[member].as_ref().expect("it is up");
         let state = format!("/proc/{}/stat", child.id());
@@ -185,7 +185,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// D9: nobody takes part again who has forgotten what it promised.
+/// D9: a member that has lost its acknowledged state never participates again.
 #[tokio::test]
 async fn a_member_that_lost_its_data_is_refused() {
     let mut group = Processes::start().await;

@@ -31,11 +31,11 @@ async fn regions_are_scattered_looked_at_and_refused() {
     assert_eq!((error(looked.header.clone()), looked.left), (None, 0));
     let begun = hand.scatter(&[regions[0].id], true).await;
     assert_eq!((error(begun.header.clone()), begun.left), (None, 1));
-    // Nobody leads it, so it is waited for.
+    // The region has no leader, so scattering waits for it.
     assert_eq!(
         begun.blocked_by,
         [format!(
-            "region {} has not all its voters, healthy and with a known leader",
+            "region {} lacks a healthy voter or a known leader",
             regions[0].id
         )]
     );

@@ -109,7 +109,8 @@ async fn a_split_gets_fresh_ids_and_all_its_parts_are_shown_at_once() {
         assert_eq!(at(&placement, key).await.id, parts[part].id, "{key:?}");
     }
 
-    // The store falls back behind what it reported, and somebody else reports the same range.
+    // The store sends an older epoch than it reported before, and another store reports the same
+    // range.
     let (kind, sentence) = ask(&store, parent, 1).await.expect_err("an older epoch");
     assert_eq!(kind, ErrorType::Unknown);
     assert!(sentence.contains("outdated"), "{sentence}");

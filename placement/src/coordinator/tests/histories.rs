@@ -1,12 +1,12 @@
-//! M1 and M8 over arbitrary histories: reports of regions that split and change come in any order,
-//! repeated, and overtaken between the routes and the view. What the view shows is what the routes
-//! say once all has gone through.
+//! Checks M1 and M8 over arbitrary histories. Reports of splitting and changing regions arrive in
+//! any order, are repeated, and are superseded between the routes and the view. Once all are
+//! processed, the view must match the routes.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What happens next.
+/// The next event of a history.
 #[derive(Clone, Debug)]
 enum Event {
     /// The region at this place of the list of live ones is split, or changes its epoch.
@@ -14,7 +14,7 @@ enum Event {
     Change(usize),
     /// The description at this place of the history reaches the routes.
     Report(usize),
-    /// A report that waits between the routes and the view goes on.
+    /// Delivers a report that is waiting between the routes and the view.
     GoOn(usize),
 }
 
@@ -124,7 +124,7 @@ impl Play {
         heard.expect("one leader, one term");
     }
 
-    /// All that waits goes on, the newest first.
+    /// Delivers all waiting reports, newest first.
     fn finish(&mut self) {
         while let Some((region, removed)) = self.waiting.pop() {
             self.go_on(region, &removed);
@@ -150,7 +150,7 @@ proptest! {
         }
         play.finish();
         prop_assert_eq!(play.shown(), play.routes());
-        // And once everybody has reported, they tile the key space (M1).
+        // Once all regions have reported, they cover the key space exactly (M1).
         for region in play.live.clone() {
             play.report(region);
         }

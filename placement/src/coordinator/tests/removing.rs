@@ -1,4 +1,4 @@
-//! What the rules make of a region that a peer was removed from by hand.
+//! Tests how the rules treat a region after a peer was removed manually.
 
 use super::*;
 use tinykv_replica::PeerRole;

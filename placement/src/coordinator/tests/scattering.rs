@@ -74,7 +74,7 @@ fn a_region_that_is_not_well_is_waited_for() {
     assert_eq!((left.left, left.moving), (1, 0));
     assert_eq!(
         left.blocked_by,
-        ["region 1003 has not all its voters, healthy and with a known leader"]
+        ["region 1003 lacks a healthy voter or a known leader"]
     );
 }
 

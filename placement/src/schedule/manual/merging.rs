@@ -1,4 +1,4 @@
-//! Requests to merge.
+//! Validates manual merge requests.
 
 use tinykv_keys::is_bootstrap_edge;
 use tinykv_raft::GroupId;
@@ -10,7 +10,8 @@ use crate::schedule::merging::{border, moves, splits, stays_whole, together};
 use crate::view::RegionView;
 
 impl Case<'_> {
-    /// All peers of both regions have to be well, for all of the source has to reach all of them.
+    /// Checks a merge into `target`. All peers of both regions must be healthy, because all of the
+    /// source's data must reach every one of them.
     pub(super) fn merge(&self, target: GroupId) -> Result<Action, ManualRefusal> {
         let source = self.region;
         let region = source.region.id;
@@ -62,7 +63,7 @@ impl Case<'_> {
         Ok(Action::Merge { target })
     }
 
-    /// The regions beside this one.
+    /// Returns the regions adjacent to this one.
     fn neighbours(&self) -> Vec<GroupId> {
         let regions = self
             .cluster

@@ -1,4 +1,4 @@
-//! What is said to requests that do not fit.
+//! Errors for rejected manual requests.
 
 use std::fmt;
 
@@ -13,16 +13,16 @@ use crate::schedule::operator::PEERS_MAX;
 use crate::state::Level;
 use crate::view::StoreState;
 
-/// Why a request cannot be fulfilled. `Display` is one sentence that says what would be right.
+/// The reason why a request is rejected. `Display` gives one sentence that suggests a fix.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ManualRefusal {
-    /// No such region.
+    /// The region does not exist.
     #[error("region {region} is not known: list the regions for those that are")]
     UnknownRegion {
-        /// The id asked for.
+        /// The requested region.
         region: GroupId,
     },
-    /// Something is being done there already.
+    /// Another operator is running on the region.
     #[error(
         "region {region} is busy: operator {operator} ({kind}, {rule}) is at work on it; wait for \
          it or cancel it"
@@ -30,29 +30,29 @@ pub enum ManualRefusal {
     Busy {
         /// The region.
         region: GroupId,
-        /// The operator at work.
+        /// The id of the running operator.
         operator: u64,
-        /// What it does.
+        /// The name of the running operator's action.
         kind: &'static str,
-        /// Why it does.
+        /// The rule that started the running operator.
         rule: Rule,
     },
-    /// Nobody could carry it out.
+    /// The region has no known leader to execute the request.
     #[error("region {region} has no known leader now: ask again once it has one")]
     NoLeader {
         /// The region.
         region: GroupId,
     },
-    /// A change of membership is half-way.
+    /// A membership change is in progress.
     #[error("region {region} is changing its members: ask again once that is over")]
     Joint {
         /// The region.
         region: GroupId,
     },
-    /// More keys than one split takes.
+    /// The split has too many keys.
     #[error("a split takes at most {SPLIT_KEYS_MAX} keys at once, not {count}")]
     TooManyKeys {
-        /// How many there were.
+        /// Number of keys in the request.
         count: usize,
     },
     /// The key belongs to another region.
@@ -63,16 +63,16 @@ pub enum ManualRefusal {
     KeyOutside {
         /// The region.
         region: GroupId,
-        /// The key.
+        /// The split key.
         key: Bytes,
     },
-    /// Longer than any key that is stored.
+    /// The split key is longer than any stored key.
     #[error("a split key of {bytes} bytes is longer than any key that is stored")]
     KeyTooLong {
-        /// How long it is.
+        /// The key's length in bytes.
         bytes: usize,
     },
-    /// A part would be empty.
+    /// The key is a boundary of the region, so one part would be empty.
     #[error(
         "key {} is a border of region {region} already: a split key lies strictly inside",
         Key(key)
@@ -80,60 +80,60 @@ pub enum ManualRefusal {
     KeyAtBorder {
         /// The region.
         region: GroupId,
-        /// The key.
+        /// The split key.
         key: Bytes,
     },
-    /// A part would be empty.
+    /// A key is repeated, so one part would be empty.
     #[error("key {} is given twice: name each split key once", Key(key))]
     KeyTwice {
-        /// The key.
+        /// The repeated key.
         key: Bytes,
     },
-    /// The keys are in no order.
+    /// The keys are not in ascending order.
     #[error(
         "key {} follows a larger one: give split keys in ascending order",
         Key(key)
     )]
     KeysNotAscending {
-        /// The smaller, later one.
+        /// The key that is smaller than its predecessor.
         key: Bytes,
     },
-    /// No such store.
+    /// The store does not exist.
     #[error("store {store} does not exist: list the stores for those that do")]
     UnknownStore {
-        /// The id asked for.
+        /// The requested store.
         store: StoreId,
     },
-    /// The store takes nothing now.
+    /// The store is not up.
     #[error("store {store} is {state}: name a store that is up")]
     StoreNotUp {
-        /// Which.
+        /// The requested store.
         store: StoreId,
-        /// How it is.
+        /// The store's current state.
         state: StoreState,
     },
-    /// The store says that it goes down.
+    /// The store reports that it is shutting down.
     #[error("store {store} is shutting down: name a store that stays up")]
     StoreStopping {
-        /// Which.
+        /// The requested store.
         store: StoreId,
     },
-    /// It could not write what it is given.
+    /// The store's disk is full.
     #[error("store {store} has no space on its disk: free some, or name another store")]
     OutOfSpace {
-        /// Which.
+        /// The requested store.
         store: StoreId,
     },
-    /// Its leaders are evicted.
+    /// Leaders are being evicted from the store.
     #[error(
-        "store {store} is to lead nothing: name another store, or end that with \
+        "store {store} may not have leaders: name another store, or end that with \
          `store cancel-evict-leader`"
     )]
     Evicted {
-        /// Which.
+        /// The requested store.
         store: StoreId,
     },
-    /// One peer per store.
+    /// The store already has a peer of the region, and may have only one.
     #[error(
         "store {store} has peer {peer} of region {region} already: name a store that has none \
          (the region is on {})",
@@ -142,14 +142,14 @@ pub enum ManualRefusal {
     HasPeer {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
-        /// Who is there.
+        /// The existing peer on that store.
         peer: PeerId,
-        /// Where the region is.
+        /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
-    /// The settings want replicas farther apart.
+    /// The new replica would violate the isolation level.
     #[error(
         "store {store} is too close to another replica of region {region} for isolation_level \
          {level}: name a store elsewhere, or change that setting (the region is on {})",
@@ -158,14 +158,14 @@ pub enum ManualRefusal {
     TooClose {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
-        /// The level on which replicas are to be apart.
+        /// The level on which replicas must be isolated.
         level: Level,
-        /// Where the region is.
+        /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
-    /// There is nothing to move, remove or lead.
+    /// The store has no peer of the region to move, remove or make leader.
     #[error(
         "store {store} has no peer of region {region}: it is on {}",
         Stores(on)
@@ -173,143 +173,143 @@ pub enum ManualRefusal {
     HasNoPeer {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
-        /// Where the region is.
+        /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
-    /// It is so already.
+    /// The store's peer is already the leader.
     #[error("peer {peer} on store {store} leads region {region} already: name another store")]
     LeadsAlready {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
         /// The leader.
         peer: PeerId,
     },
-    /// Only a caught-up voter can lead.
+    /// The peer is not a caught-up voter, so it cannot lead.
     #[error(
         "peer {peer} on store {store} cannot lead region {region} now: it is not a caught-up voter"
     )]
     Unfit {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
-        /// The peer there.
+        /// The peer on that store.
         peer: PeerId,
     },
-    /// It is not what it is to be yet; first things first.
+    /// The region does not have its configured number of voters. The repair takes priority.
     #[error(
-        "region {region} has {voters} of {wanted} voters: ask again when it has exactly \
-         these, which is being seen to"
+        "region {region} has {voters} of {wanted} voters: try again once the automatic \
+         repair has finished"
     )]
     Incomplete {
         /// The region.
         region: GroupId,
-        /// What it has.
+        /// The current number of voters.
         voters: usize,
-        /// What it is to have.
+        /// The configured number of voters.
         wanted: u32,
     },
-    /// D6: first things first.
+    /// A peer is damaged. Its replacement takes priority (D6).
     #[error(
-        "peer {peer} of region {region} on store {store} is damaged: ask again when it is \
-         replaced, which is being seen to"
+        "peer {peer} of region {region} on store {store} is damaged: try again once it \
+         has been replaced automatically"
     )]
     Damaged {
         /// The region.
         region: GroupId,
-        /// Where the peer is.
+        /// The store of the damaged peer.
         store: StoreId,
-        /// Which.
+        /// The damaged peer.
         peer: PeerId,
     },
-    /// A region cannot take in itself.
+    /// The source and the target of the merge are the same region.
     #[error("region {region} cannot be merged with itself: name a region beside it")]
     WithItself {
         /// The region.
         region: GroupId,
     },
-    /// Only neighbours can become one.
+    /// The regions to merge are not adjacent.
     #[error(
         "regions {region} and {target} are not neighbours: region {region} can be merged into {}",
         Regions(neighbours)
     )]
     NotNeighbours {
-        /// The region.
+        /// The source region.
         region: GroupId,
-        /// The region asked for.
+        /// The requested target region.
         target: GroupId,
-        /// Those beside it.
+        /// The regions adjacent to the source.
         neighbours: Vec<GroupId>,
     },
-    /// Scans of some clients end there.
+    /// The merge would remove a keyspace boundary, at which some clients end their scans.
     #[error(
         "the border {} between regions {region} and {target} is the edge of a keyspace, which \
          stays: name a region on the same side of it",
         Key(key)
     )]
     BorderStays {
-        /// The region.
+        /// The source region.
         region: GroupId,
-        /// The region asked for.
+        /// The requested target region.
         target: GroupId,
-        /// The border.
+        /// The boundary key.
         key: Bytes,
     },
-    /// A merge needs everybody.
+    /// A peer is not a healthy voter, and a merge needs all peers of both regions.
     #[error(
-        "peer {peer} of region {region} on store {store} is down, behind or only learning: ask \
-         again when it is well, for a merge needs all peers of both regions"
+        "peer {peer} of region {region} on store {store} is down, behind or a learner: try \
+         again when it is healthy, because a merge needs all peers of both regions"
     )]
     Unwell {
         /// The region.
         region: GroupId,
-        /// Where the peer is.
+        /// The store of the unhealthy peer.
         store: StoreId,
-        /// Which.
+        /// The unhealthy peer.
         peer: PeerId,
     },
-    /// More than a setting says.
+    /// The merged region would exceed `merged_mib_max`.
     #[error(
         "regions {region} and {target} have {bytes} bytes together, more than merged_mib_max \
          allows ({max_bytes} bytes): merge smaller ones, or raise it"
     )]
     TooLarge {
-        /// The region.
+        /// The source region.
         region: GroupId,
-        /// The region asked for.
+        /// The requested target region.
         target: GroupId,
-        /// What they have together.
+        /// The combined size in bytes.
         bytes: u64,
-        /// What a merged region may have.
+        /// The maximum size of a merged region in bytes.
         max_bytes: u64,
     },
-    /// Stores would split it again.
+    /// The stores would split the merged region again.
     #[error(
         "regions {region} and {target} have {bytes} bytes together, and a store splits regions of \
-         {split_bytes} bytes: merge what has two thirds of that together, or start the stores with \
+         {split_bytes} bytes: merge at most two thirds of that in total, or start the stores with \
          a larger --region-split-size"
     )]
     WouldBeSplit {
-        /// The region.
+        /// The source region.
         region: GroupId,
-        /// The region asked for.
+        /// The requested target region.
         target: GroupId,
-        /// What they have together.
+        /// The combined size in bytes.
         bytes: u64,
-        /// From how many bytes on a store splits a region.
+        /// The size in bytes at which a store splits a region.
         split_bytes: u64,
     },
-    /// A bound on peers.
+    /// The region already has the maximum number of peers.
     #[error("region {region} has {PEERS_MAX} peers, the most there may be: remove one first")]
     TooManyPeers {
         /// The region.
         region: GroupId,
     },
-    /// M10.
+    /// Removing the voter would endanger the region's quorum (M10).
     #[error(
         "region {region} needs its voter on store {store}: without it {left} of {wanted} wanted \
          voters would be left, {healthy} of them healthy; add a peer elsewhere first, or move this one"
@@ -317,21 +317,21 @@ pub enum ManualRefusal {
     Needed {
         /// The region.
         region: GroupId,
-        /// The store asked for.
+        /// The requested store.
         store: StoreId,
-        /// Voters that would be left.
+        /// Number of voters that would remain.
         left: usize,
-        /// Of them, healthy ones.
+        /// Number of remaining voters that are healthy.
         healthy: usize,
-        /// Voters the region should have.
+        /// The configured number of voters.
         wanted: u32,
     },
 }
 
-/// The longest part of a key that a sentence shows, in bytes.
+/// Maximum number of key bytes shown in a message.
 const SHOWN_BYTES_MAX: usize = 48;
 
-/// A key in a sentence: printable bytes as they are, others as `\xNN`; long ones cut.
+/// Displays a key in a message. Unprintable bytes appear as `\xNN`, and long keys are truncated.
 struct Key<'a>(&'a Bytes);
 
 impl fmt::Display for Key<'_> {
@@ -346,7 +346,7 @@ impl fmt::Display for Key<'_> {
     }
 }
 
-/// `stores 1, 2 and 3`.
+/// Displays a list such as `stores 1, 2 and 3`.
 struct Stores<'a>(&'a [StoreId]);
 
 impl fmt::Display for Stores<'_> {
@@ -355,7 +355,7 @@ impl fmt::Display for Stores<'_> {
     }
 }
 
-/// `regions 1 and 2`.
+/// Displays a list such as `regions 1 and 2`.
 struct Regions<'a>(&'a [GroupId]);
 
 impl fmt::Display for Regions<'_> {

@@ -1,4 +1,4 @@
-//! D6: a damaged peer is replaced under a new id, never mended in place.
+//! D6: a damaged peer is replaced under a new id, never repaired in place.
 
 use super::*;
 
@@ -16,9 +16,9 @@ fn a_damaged_voter_is_replaced_elsewhere() {
     );
 }
 
-/// Every store has a peer: room is made first, then the same store gets a peer under a new id.
-/// What the store says of the old one does not hold for the new one at once; but if it goes on, the
-/// new one is damaged, too (`sim --seed 88029`).
+/// If every store has a peer, the damaged one is removed first, and its store gets a peer with a
+/// new id. The store's report on the old peer does not immediately apply to the new one. If the
+/// reports continue, the new peer counts as damaged too (`sim --seed 88029`).
 #[test]
 fn a_damaged_voter_makes_room_where_there_is_no_other_store() {
     let mut world = World::new(3, 3);
@@ -77,8 +77,8 @@ fn a_damaged_learner_goes_and_is_not_promoted() {
     assert_eq!(operator.steps[0].to_string(), "remove 103 from store 3");
 }
 
-/// Nobody is asked to wait for a peer that never catches up, not even by hand, and neither its
-/// operator nor what follows a request by hand is in the way of the rule that removes it.
+/// No operator, not even a manual one, waits for a peer that never catches up. Neither the operator
+/// nor the hands-off period blocks the rule that removes the peer.
 #[test]
 fn an_operator_does_not_wait_for_a_damaged_peer() {
     let mut world = World::new(4, 3);
@@ -130,7 +130,7 @@ fn a_split_does_not_keep_a_damaged_peer_in_its_place() {
     let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(
         refusal.expect_err("first things first").to_string(),
-        "peer 102 of region 1 on store 2 is damaged: ask again when it is replaced, which \
-         is being seen to"
+        "peer 102 of region 1 on store 2 is damaged: try again once it has been replaced \
+         automatically"
     );
 }

@@ -1,4 +1,4 @@
-//! What is left on a store that leaves, and what keeps it there.
+//! Tests the reported progress of a drain and the obstacles to it.
 
 use super::*;
 

@@ -193,7 +193,8 @@ fn a_leader_too_many_goes_in_two_steps() {
     assert_eq!(step(&mut world, NOW), "success");
 }
 
-/// The peer to be removed was elected meanwhile: whoever can takes over first.
+/// If the peer to be removed was elected in the meantime, leadership first moves to a healthy
+/// voter.
 #[test]
 fn a_leader_that_is_to_go_hands_over_even_if_it_led_only_later() {
     let mut world = World::new(4, 3);

@@ -1,4 +1,4 @@
-//! Stores that are to lead nothing.
+//! Tests the eviction of leaders from stores.
 
 use super::*;
 
@@ -28,8 +28,8 @@ fn leaders_leave_an_evicted_store_for_those_that_lead_the_fewest() {
     );
     assert_eq!(
         world.plan()[0].reason.to_string(),
-        "evict-leaders: from store 1; store 3 chosen (score 0); not store 1 (is to lead nothing), \
-         not store 4 (its peer is no voter that is caught up), not store 2 (score 1)"
+        "evict-leaders: from store 1; store 3 chosen (score 0); not store 1 (its leaders are \
+         evicted), not store 4 (its peer is not a caught-up voter), not store 2 (score 1)"
     );
     world.admit();
     assert_eq!(evictions(&world), [""; 0], "they are under way");
@@ -67,8 +67,8 @@ fn balance_brings_no_leader_back() {
     let request = Manual::TransferLeader { to: StoreId(1) };
     let refused = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(
-        refused.expect_err("it is to lead nothing").to_string(),
-        "store 1 is to lead nothing: name another store, or end that with \
+        refused.expect_err("its leaders are evicted").to_string(),
+        "store 1 may not have leaders: name another store, or end that with \
          `store cancel-evict-leader`"
     );
 }
@@ -84,7 +84,7 @@ fn what_keeps_leaders_is_said_in_sentences() {
     world.silent_for(3, 60);
     let blocked = |world: &World| eviction_blocked(&world.view, &world.settings, StoreId(1), NOW);
     let only = "no other store can lead region 1: store 2 (not up), store 3 (not up), \
-                store 1 (is to lead nothing)";
+                store 1 (its leaders are evicted)";
     assert_eq!(blocked(&world), [only], "store 4 can lead region 2");
     world.view.leave_alone(GroupId(2), NOW);
     assert_eq!(

@@ -76,7 +76,8 @@ fn a_leader_that_moves_hands_over_first() {
     assert_eq!(step(&mut world, NOW), "joint: 10001 for 103");
 }
 
-/// With one voter nobody can take over before: it hands over when it leaves the joint state.
+/// The only voter has no successor before the change, so it transfers leadership when it leaves the
+/// joint configuration.
 #[test]
 fn the_only_voter_is_exchanged_while_it_leads() {
     let mut world = World::new(2, 1);

@@ -1,4 +1,4 @@
-//! Replicas are kept apart, as far as labels tell.
+//! Tests that replicas are kept as far apart as the labels allow.
 
 use super::*;
 use crate::state::Level;

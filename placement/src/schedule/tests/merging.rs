@@ -202,25 +202,25 @@ fn each_refusal_says_what_would_be_right() {
     assert_eq!(
         refused(&world, 2, 3),
         "regions 2 and 3 have 68157440 bytes together, and a store splits regions of 100663296 \
-         bytes: merge what has two thirds of that together, or start the stores with a larger \
+         bytes: merge at most two thirds of that in total, or start the stores with a larger \
          --region-split-size"
     );
     world.known(1).pending.insert(PeerId(102));
     assert_eq!(
         refused(&world, 1, 2),
-        "peer 102 of region 1 on store 2 is down, behind or only learning: ask again when it is \
-         well, for a merge needs all peers of both regions"
+        "peer 102 of region 1 on store 2 is down, behind or a learner: try again when it is \
+         healthy, because a merge needs all peers of both regions"
     );
     world.damage(3, [3]);
     assert_eq!(
         refused(&world, 2, 3),
-        "peer 303 of region 3 on store 3 is damaged: ask again when it is replaced, which is being \
-         seen to"
+        "peer 303 of region 3 on store 3 is damaged: try again once it has been replaced \
+         automatically"
     );
     world.known(3).region.peers.pop();
     assert_eq!(
         refused(&world, 2, 3),
-        "region 3 has 2 of 3 voters: ask again when it has exactly these, which is being seen to"
+        "region 3 has 2 of 3 voters: try again once the automatic repair has finished"
     );
 }
 
@@ -329,7 +329,7 @@ fn what_is_large_cut_lately_or_not_well_is_not_merged() {
             serve(world, 1, 0, 20_000);
             serve(world, 2, 0, 20_000);
         }),
-        ("cut lately", |world| {
+        ("split recently", |world| {
             world.known(2).cut_at = Some(NOW - Duration::from_secs(3_599));
         }),
         ("a peer behind", |world| {
@@ -352,7 +352,7 @@ fn what_is_large_cut_lately_or_not_well_is_not_merged() {
     }
 }
 
-/// The region has read so much a second, for so long that nothing else counts.
+/// Gives the region this read rate, over an interval long enough to outweigh earlier reports.
 fn serve(world: &mut World, id: u64, keys: u64, bytes: u64) {
     let seconds = 10_000;
     let read = Amount {

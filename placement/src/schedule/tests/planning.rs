@@ -179,7 +179,7 @@ fn a_voter_on_a_down_store_is_replaced_and_on_a_disconnected_one_is_not() {
     assert_eq!(world.planned(), ["1: move 3 to 4 (down-replica)"]);
 }
 
-/// What is to be done to region 1 when the plan is carried out.
+/// Returns the steps that the plan executes on region 1.
 fn steps(mut world: World) -> Vec<String> {
     world.admit();
     let operator = world.operator();
@@ -220,7 +220,7 @@ fn nothing_replaces_a_lost_voter_when_there_is_no_other_store() {
     assert_eq!(world.planned(), [""; 0]);
 }
 
-/// What bootstrap leaves: six regions, all led from the first store.
+/// Bootstrap leaves six regions, all led from the first store.
 #[test]
 fn leaders_of_the_first_regions_spread_evenly() {
     let mut world = World::new(3, 3);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::view::Unreached;
 
-/// `from` tells that it cannot reach the store.
+/// Makes `from` report that it cannot reach `store`.
 fn cut(world: &mut World, from: u64, store: u64) {
     let unreached = Unreached {
         store: StoreId(store),
@@ -20,7 +20,7 @@ fn cut(world: &mut World, from: u64, store: u64) {
         .on_store_heartbeat(StoreId(from), stats, &settings, NOW);
 }
 
-/// What the operator of region 1 comes to now.
+/// Advances the operator of region 1.
 fn progress(world: &mut World) -> order::Progress {
     let mut operator = world.view.operators.take(GroupId(1)).expect("under way");
     let progress = operator.advance(&world.view, &world.settings, NOW);
@@ -87,7 +87,7 @@ fn a_store_on_which_an_operator_did_not_get_on_comes_last() {
     assert_eq!(world.repairs(), ["1: add on 3 (missing-replica)"]);
     let reason = world.plan()[0].reason.to_string();
     assert!(
-        reason.contains("not store 2 (did not get on with it a while ago)"),
+        reason.contains("not store 2 (an operator recently got stuck on it)"),
         "{reason}"
     );
     for store in [3, 4] {

@@ -1,5 +1,5 @@
-//! M10 over arbitrary clusters: no plan and no order takes away what a region needs, one operator
-//! per region, and a cluster whose orders are carried out comes to rest complete.
+//! Checks M10 over arbitrary clusters. No plan or order removes a needed voter, each region has at
+//! most one operator, and a cluster that executes its orders converges with complete regions.
 
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ struct Seed {
     regions: Vec<(Vec<u64>, Vec<u8>)>,
     /// Whether peers that move are exchanged in one joint change.
     joint_changes: bool,
-    /// What is asked for by hand at first: region, which request, and two stores.
+    /// The initial manual requests: the region, the kind of request, and two stores.
     requests: Vec<(u64, u8, u64, u64)>,
 }
 
@@ -224,7 +224,7 @@ proptest! {
                 leave_joint(&mut world, id);
             }
         }
-        // What is still under way waits for peers that never catch up in this world.
+        // Any operator still running waits for peers that never catch up in this world.
         for operator in world.view.operators.values() {
             let waits = operator.remaining().iter().any(|step| match step {
                 Step::AddLearner { peer, .. }
@@ -239,7 +239,7 @@ proptest! {
             });
             prop_assert!(waits, "{operator:?}");
         }
-        // Whoever could be completed is.
+        // Every region that could be completed is complete.
         let up = seed.stores.iter().filter(|(silence, leaving)| *silence == 0 && !leaving).count();
         for (id, region) in &world.view.regions {
             let busy = world.view.operators.contains_key(id);

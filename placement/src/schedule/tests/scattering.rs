@@ -1,4 +1,4 @@
-//! Regions that are spread because somebody asked for it.
+//! Tests the scattering of regions on request.
 
 use super::*;
 

@@ -1,8 +1,8 @@
-//! Many regions at once: the stream by which newer clients of TiKV look up every region.
+//! Batched region lookups: the stream that newer TiKV clients use for all lookups.
 //!
-//! A client gathers the look-ups of all its callers into one request, and sends the next one after the
-//! answer. So a region without a known leader is told as it is, without waiting for its election as a
-//! look-up of its own does: all the others would wait as well.
+//! A client collects the lookups of all its callers into one request, and sends the next request
+//! after the response. Unlike a single lookup, a batch therefore does not wait for a region's
+//! election, which would delay all the other lookups. Such a region is returned without a leader.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use super::{REGIONS_MAX, check_key, containing, not_bootstrapped, preceding};
 use crate::convert::region_to_proto;
 
 impl Service {
-    /// One answer per request, in order.
+    /// Returns a stream with one response per request, in order.
     pub(in super::super) fn region_queries(
         &self,
         request: Request<Streaming<pdpb::QueryRegionRequest>>,
@@ -36,7 +36,7 @@ impl Service {
                     Ok(request) => service.query_regions(caller, request).await,
                     Err(status) => Err(status),
                 };
-                // An error is the last thing on a stream.
+                // An error ends the stream.
                 let rest = answer.is_ok().then_some((service, requests));
                 Some((answer, rest))
             },
@@ -60,7 +60,7 @@ impl Service {
         }
         let all_keys = || keys.iter().chain(prev_keys);
         all_keys().try_for_each(|key| check_key(key))?;
-        // One key that is no encoding shows that the client is a raw one.
+        // A single key that is not a valid encoding identifies a raw client.
         let telling = all_keys().find(|key| !memcomparable::is_encoding(key));
         let key = telling.or_else(|| all_keys().next()).map(|key| &**key);
         let asker = self.view_of(caller, request.header.as_ref(), key);

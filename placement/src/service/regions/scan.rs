@@ -1,4 +1,4 @@
-//! The regions of one range or of several.
+//! Lookups of the regions in one or more key ranges.
 
 use tinykv_keys::Asker;
 use tinykv_proto::{metapb, pdpb};
@@ -12,10 +12,10 @@ use crate::convert::region_to_proto;
 use crate::leadership::Leadership;
 use crate::state::Routes;
 
-/// A region with its bounds as the client sees them.
+/// A region, and its message with the bounds in the client's key encoding.
 type Seen = (Region, metapb::Region);
 
-/// The regions that hold a part of the ranges, each once. Ranges are in order and do not overlap.
+/// Returns each region that overlaps the ranges once. The ranges must be sorted and disjoint.
 fn within(routes: &Routes, ranges: &[pdpb::KeyRange], asker: Asker, limit: usize) -> Vec<Seen> {
     let mut found: Vec<Seen> = Vec::new();
     for range in ranges {
@@ -30,7 +30,7 @@ fn within(routes: &Routes, ranges: &[pdpb::KeyRange], asker: Asker, limit: usize
                 .take_while(|(_, seen)| {
                     range.end_key.is_empty() || seen.start_key < range.end_key
                 })
-                // Two ranges may end and begin in one region.
+                // One range may end in the region in which the next one starts.
                 .skip_while(|(region, _)| Some(region.id) == last)
                 .take(left),
         );
@@ -38,7 +38,7 @@ fn within(routes: &Routes, ranges: &[pdpb::KeyRange], asker: Asker, limit: usize
     found
 }
 
-/// Why ranges cannot be scanned.
+/// Returns an error message if the ranges are invalid.
 fn mistake(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
     let ends_early =
         |range: &pdpb::KeyRange| !range.end_key.is_empty() && range.end_key < range.start_key;
@@ -113,7 +113,8 @@ impl Service {
         }))
     }
 
-    /// Routes have no gaps, so the regions always cover the ranges up to the limit.
+    /// Scans several ranges. Routes have no gaps, so the returned regions always cover the ranges
+    /// up to the limit.
     pub(in super::super) async fn batch_scan_regions(
         &self,
         request: Request<pdpb::BatchScanRegionsRequest>,

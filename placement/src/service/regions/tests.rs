@@ -1,4 +1,4 @@
-//! Which region contains a key, and which one comes before, in every view.
+//! Tests the lookup of the containing and the preceding region, in every key encoding.
 
 use bytes::Bytes;
 use tinykv_keys::{RoutingKey, bootstrap_regions, memcomparable};
@@ -49,7 +49,8 @@ fn a_raw_key_that_equals_a_bound_lies_before_it() {
     assert_eq!(id(containing(&routes, &[0xFF; 1000], Asker::Raw)), Some(6));
 }
 
-/// What a client continues from after each region leads to the next one, to the end.
+/// The key from which a client continues after each region leads to the next one, up to the end of
+/// the key space.
 #[test]
 fn each_view_walks_the_whole_space() {
     let routes = routes();

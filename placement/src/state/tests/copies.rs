@@ -14,7 +14,7 @@ enum Step {
     Start(usize),
     /// A directory is copied as it is.
     Copy(usize),
-    /// What a process sent arrives, for the first time or once more; its answer may be lost.
+    /// A process's request arrives, possibly as a duplicate. Its response may be lost.
     Register { sent: usize, is_answered: bool },
 }
 

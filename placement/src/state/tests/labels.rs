@@ -1,4 +1,4 @@
-//! Where stores stand, and the settings about that.
+//! Tests store labels and the location settings.
 
 use super::*;
 

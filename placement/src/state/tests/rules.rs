@@ -1,4 +1,4 @@
-//! What each command does and refuses.
+//! Tests the effects and the refusals of each command.
 
 use super::*;
 
@@ -82,7 +82,7 @@ fn first_regions_that_do_not_tile_the_space_are_refused() {
         (vec![one("", "m"), one("m", "")], "twice"),
         (
             vec![region(1_001, "", "", &[1_009])],
-            "no voter on store 1000",
+            "not a voter on store 1000",
         ),
         (
             vec![region(1_001, "", "", &[1_000, 1_009])],
@@ -347,7 +347,7 @@ fn a_tombstone_that_is_forgotten_does_not_return_either() {
         let command = Command::SetStoreLife { store: id, life };
         assert_eq!(apply(&mut state, command), Reply::Done);
     }
-    // An order that was long on its way brings a peer there: it is told, and the store stays known
+    // A delayed order adds a peer on the store. The report is accepted, and the store stays known
     // until that peer is replaced.
     let late = at(region(1_001, "", "m", &[1_000, 1_003]), 2, 1);
     let gone = at(region(1_001, "", "m", &[1_000]), 3, 1);

@@ -1,4 +1,4 @@
-//! Who reaches whom, by what stores tell.
+//! Tests the reachability of stores, as derived from their reports.
 
 use std::collections::BTreeMap;
 
