@@ -36,8 +36,8 @@ impl KeptPrefixes {
         self.0.iter().find(parts)
     }
 
-    /// Returns `key`, or, if it would divide a prefix, the nearest boundary of that prefix at which
-    /// the region can be split.
+    /// Returns `key` unless it would divide a prefix. Otherwise returns the start of that prefix,
+    /// or its end if the region cannot be split at the start.
     ///
     /// # Errors
     /// Returns the prefix if the region contains no keys outside it.
