@@ -1,4 +1,4 @@
-//! The shared half: what every thread of a store may hold.
+//! The engine handle, which all threads of a store may share.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,10 @@ use tinykv_wal::WalReader;
 use crate::open::open;
 use crate::{EngineError, EngineOptions, Job, Recovery};
 
-/// An open engine; clones are the same one. The log's writer is not in it: it has one owner, who
-/// gets it by [`Recovery::writer`].
+/// A handle to an open engine. Clones refer to the same engine.
+///
+/// The log writer is separate because it has a single owner, which takes it from
+/// [`Recovery::writer`].
 #[derive(Clone, Debug)]
 pub struct Engine {
     shared: Arc<Shared>,
@@ -25,24 +27,27 @@ struct Shared {
     dir: PathBuf,
     lsm: Lsm,
     log: WalReader,
-    /// A flush asked for on behalf of groups that hold the log, and the indexes it must reach;
-    /// no other is asked for meanwhile.
+    /// The applied indexes that a pending flush must reach. The flush was requested for groups that
+    /// pin the log, and no other is requested until it completes.
     flush_awaited: Mutex<Vec<(GroupId, u64)>>,
-    /// Groups that keep their log for a peer that catches up, and the index after which they keep it.
+    /// Groups that retain their log for a peer that is catching up, each with the index after which
+    /// entries are retained.
     kept_logs: Mutex<BTreeMap<GroupId, LogIndex>>,
-    /// Released with the last clone.
+    /// The directory lock, released when the last clone is dropped.
     _lock: Box<dyn DirLock>,
 }
 
 impl Engine {
     /// Opens or creates the engine in `dir` (`dir/wal`, `dir/lsm`), and recovers it.
     ///
-    /// An installation that was under way is left to the caller, who knows what its payload says:
-    /// it is found in [`tinykv_wal::RecoveredGroup::installing`], to be done again by
-    /// [`Engine::install`] before the group is used.
+    /// The caller must finish any interrupted snapshot installation, because only the caller can
+    /// interpret its payload. Such an installation is reported in
+    /// [`tinykv_wal::RecoveredGroup::installing`] and must be repeated with [`Engine::install`]
+    /// before the group is used.
     ///
     /// # Errors
-    /// See [`EngineError::kind`]; damage of single groups is no error but in the [`Recovery`].
+    /// See [`EngineError::kind`]. Damage to individual groups is reported in the [`Recovery`], not
+    /// as an error.
     pub fn open(
         env: Arc<dyn Env>,
         dir: &Path,
@@ -51,26 +56,27 @@ impl Engine {
         open(env, dir, options)
     }
 
-    /// The tree: snapshots, pressure, figures. Writes go through [`Engine::write`].
+    /// Returns the LSM tree, for snapshots, write pressure and statistics. Writes must go through
+    /// [`Engine::write`].
     pub fn lsm(&self) -> &Lsm {
         &self.shared.lsm
     }
 
-    /// A reader of old log entries.
+    /// Returns a reader for the entries in the log.
     pub fn log_reader(&self) -> WalReader {
         self.shared.log.clone()
     }
 
-    /// The directory it lives in.
+    /// Returns the engine's directory.
     pub fn dir(&self) -> &Path {
         &self.shared.dir
     }
 
-    /// Applies a batch: visible at once, durable because the log is.
+    /// Applies a batch to the tree. The batch is visible immediately, and the log makes it durable.
     ///
     /// # Panics
-    /// When the batch moves no applied index (invariant 1), or moves one beyond what is durable
-    /// in the own log (6).
+    /// Panics if the batch changes no applied index (invariant 1), or advances one beyond the
+    /// durable end of the local log (invariant 6).
     pub fn write(&self, batch: &WriteBatch) -> Result<Sequence, EngineError> {
         assert!(
             !batch.applied_changes().is_empty(),
@@ -85,15 +91,15 @@ impl Engine {
         Ok(self.shared.lsm.write(batch)?)
     }
 
-    /// Replaces a group's data by a snapshot; does nothing when that is durable already, so it
-    /// serves the first time and after a crash alike (invariant 5).
+    /// Replaces a group's data with a snapshot. Does nothing if the snapshot is already durable, so
+    /// the call can be repeated after a crash (invariant 5).
     ///
-    /// The caller has the group's `Installing` record synced before, and appends `Installed` to
-    /// the log after. The files stay where they are; removing them is the caller's.
+    /// The caller must sync the group's `Installing` record before the call, and append `Installed`
+    /// to the log after it. The snapshot's files are left in place for the caller to remove.
     ///
     /// # Panics
-    /// When `ingest.applied` is not this group at this index, or nothing in the log says that the
-    /// snapshot is being installed.
+    /// Panics if `ingest.applied` is not this group at the snapshot's index, or if the log has no
+    /// `Installing` record for the snapshot.
     pub fn install(
         &self,
         group: GroupId,
@@ -117,31 +123,32 @@ impl Engine {
         Ok(self.shared.lsm.ingest(ingest)?)
     }
 
-    /// The applied index of a group that a crash now would leave: entries up to it are never
-    /// needed again by this store.
+    /// Returns the group's flushed applied index, which survives a crash. This store never needs
+    /// the entries up to that index again.
     pub fn flushed(&self, group: GroupId) -> LogIndex {
         LogIndex(self.shared.lsm.flushed_of(OriginId(group.0)))
     }
 
-    /// The applied index of a group as readers see it.
+    /// Returns the group's applied index as visible to readers.
     pub fn applied(&self, group: GroupId) -> LogIndex {
         LogIndex(self.shared.lsm.applied(OriginId(group.0)))
     }
 
-    /// Seals what was applied so far, to be flushed by the next [`Engine::plan`].
+    /// Seals the active memtable, so that the next [`Engine::plan`] flushes everything applied so
+    /// far.
     pub fn flush_soon(&self) -> Result<(), EngineError> {
         self.shared.lsm.rotate()?;
         Ok(())
     }
 
-    /// The most urgent piece of background work that nobody works on yet; any thread runs it.
+    /// Claims and returns the most urgent unclaimed background job. Any thread may run it.
     pub fn plan(&self) -> Option<Job> {
         let job = self.shared.lsm.plan()?;
         Some(Job::new(self.clone(), job))
     }
 
-    /// Work that must not wait behind a long compaction, see [`Lsm::plan_brief`]: for a thread that
-    /// does nothing else, and for one that pauses in a compaction.
+    /// Claims a job that must not wait behind a long compaction; see [`Lsm::plan_brief`]. Intended
+    /// for a dedicated thread, or for a thread that is pausing during a compaction.
     pub fn plan_brief(&self) -> Option<Job> {
         let job = self.shared.lsm.plan_brief()?;
         Some(Job::new(self.clone(), job))
@@ -160,8 +167,8 @@ impl Engine {
         }
     }
 
-    /// Whether the log holds everything of the origin up to an index durably. A group that is
-    /// dead in the log by now has no log to be held to.
+    /// Returns whether the origin's log is durable up to `index`. Always true for a group that has
+    /// been removed from the log.
     pub(crate) fn is_durable(&self, origin: OriginId, index: u64) -> bool {
         let durable = self.shared.log.durable_index(GroupId(origin.0));
         durable.is_none_or(|durable| index <= durable.0)
@@ -176,14 +183,18 @@ impl Engine {
         );
     }
 
-    /// Has [`Engine::maintain`] spare a group's entries after `index`, because a peer gets a snapshot that ends
-    /// there. That holds while the log uses less than three quarters of its files, and ends when the group has
-    /// cut its log past `index` by itself and no longer keeps the log above its target.
+    /// Makes [`Engine::maintain`] retain a group's entries after `index`, because a peer is
+    /// receiving a snapshot that ends there.
+    ///
+    /// The entries are retained only while the log uses less than three quarters of its files.
+    /// Retention ends when the group has truncated its own log past `index` and does not keep the
+    /// log above its target size.
     pub fn keep_log(&self, group: GroupId, index: LogIndex) {
         self.shared.kept_logs.lock().insert(group, index);
     }
 
-    /// Returns the groups for which [`Engine::keep_log`] still holds. `pinned` keep the log above its target.
+    /// Returns the groups for which [`Engine::keep_log`] still applies. `pinned` lists the groups
+    /// that keep the log above its target size.
     pub(crate) fn kept_logs(&self, pinned: &[(GroupId, LogIndex)]) -> Vec<GroupId> {
         let mut kept = self.shared.kept_logs.lock();
         kept.retain(|group, index| {
@@ -193,11 +204,11 @@ impl Engine {
         kept.keys().copied().collect()
     }
 
-    /// Asks the tree for a flush that reaches these indexes, unless one asked for earlier is
-    /// still to come.
+    /// Requests a flush up to the current applied indexes of `groups`, unless an earlier request is
+    /// still pending.
     pub(crate) fn ask_for_flush(&self, groups: &[GroupId]) -> Result<bool, EngineError> {
         let mut awaited = self.shared.flush_awaited.lock();
-        // A group that died since is forgotten by the tree, and no flush will ever reach it.
+        // The tree forgets a destroyed group, so no flush would ever reach that group's index.
         awaited.retain(|(group, index)| {
             self.flushed(*group).0 < *index && self.applied(*group).0 >= *index
         });
@@ -218,7 +229,7 @@ mod tests {
 
     use super::*;
 
-    /// A group with one entry, which is applied.
+    /// Creates a group with one applied entry.
     fn live(engine: &Engine, wal: &mut Wal, id: u64) {
         let group = GroupId(id);
         let entry = Entry {

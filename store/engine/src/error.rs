@@ -1,4 +1,4 @@
-//! What can go wrong, as the choices a caller has.
+//! Engine errors, classified by how the caller should react.
 
 use std::fmt;
 use std::io;
@@ -9,79 +9,84 @@ use tinykv_lsm::LsmError;
 use tinykv_raft::GroupId;
 use tinykv_wal::{ReadError, WalError};
 
-/// An error of the engine. Cheap to clone, because one failed sync fails every caller it served.
-/// `Debug` prints the same sentence as `Display`, because that is what `expect` and a `main` that
-/// returns an error show.
+/// An engine error.
+///
+/// It is cheap to clone, because one failed sync fails every write that shared it. `Debug` prints
+/// the same message as `Display`, because `expect` and a `main` that returns an error use `Debug`.
 #[derive(Clone, thiserror::Error)]
 pub enum EngineError {
-    /// Another process, or another handle in this one, works in the directory.
+    /// The directory is locked by another process, or by another handle in this process.
     #[error("{dir} is in use", dir = dir.display())]
     InUse {
         /// The directory.
         dir: PathBuf,
     },
-    /// The directory holds Raft groups; it belongs to a store, not to a standalone engine.
+    /// The directory contains Raft groups, so it belongs to a cluster store and cannot be opened
+    /// standalone.
     #[error("{dir} belongs to a store: it holds group {group}", dir = dir.display())]
     NotStandalone {
         /// The directory.
         dir: PathBuf,
-        /// One of the groups.
+        /// One of the groups in the directory.
         group: GroupId,
     },
-    /// Acknowledged data cannot be read any more; nothing was changed.
+    /// Acknowledged data is unreadable. Nothing was changed.
     #[error("{path} is damaged: {what}", path = path.display())]
     Damaged {
-        /// The file or directory.
+        /// The damaged file or directory.
         path: PathBuf,
-        /// What is wrong, as a clause.
+        /// A description of the damage, as a clause.
         what: String,
     },
-    /// Options that contradict each other; nothing was touched.
+    /// The options are inconsistent. Nothing was changed.
     #[error("{0}")]
     InvalidOptions(String),
-    /// A batch that can never be written; nothing was.
+    /// The input is invalid, so retrying cannot succeed. Nothing was written.
     #[error("refused: {0}")]
     InvalidInput(String),
-    /// A batch over its limit; nothing was written.
+    /// The batch exceeds the size limit. Nothing was written.
     #[error("a batch of {bytes} bytes is over the limit of {bytes_max} bytes")]
     BatchTooLarge {
-        /// Its size.
+        /// The size of the batch, in bytes.
         bytes: u64,
-        /// [`crate::StandaloneOptions::batch_bytes_max`].
+        /// The limit; see [`crate::StandaloneOptions::batch_bytes_max`].
         bytes_max: u64,
     },
     /// The engine was closed.
     #[error("the engine is closed")]
     Closed,
-    /// The tree refused what stands in the log already.
+    /// The tree rejected a batch that is already in the log.
     #[error("the tree refused what the log holds: {0}")]
     Diverged(#[source] LsmError),
-    /// A directory or file of the engine itself could not be used.
+    /// An I/O operation failed on one of the engine's own files or directories.
     #[error("{0}")]
     Io(Arc<io::Error>),
-    /// The log's part of it.
+    /// Opening or writing the log failed.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// The log, when reading back.
+    /// Reading from the log failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The tree's part of it.
+    /// An operation on the LSM tree failed.
     #[error(transparent)]
     Lsm(#[from] LsmError),
 }
 
-/// What a process does about an error.
+/// The category of an error, which determines how the caller should react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The caller is to blame: options or input. Nothing was done.
+    /// The options or the input are invalid. Nothing was done.
     Refused,
-    /// Nothing was done, and it may be tried again: no space, a full log, a failed read.
+    /// A transient failure, such as a full disk, a full log or a failed read. Nothing was done, and
+    /// the call may be retried.
     Retry,
-    /// The directory cannot be used: in use, damaged, foreign, of a newer format.
+    /// The directory cannot be used: it is locked, damaged, belongs to another kind of store, or
+    /// has a newer format.
     Unusable,
-    /// A write or fsync failed. Stop; what was in flight is undetermined (D4).
+    /// A write or fsync failed, and the process must stop. Writes in flight may or may not have
+    /// been applied (D4).
     Failed,
-    /// It was closed.
+    /// The engine has been closed.
     Closed,
 }
 
@@ -92,7 +97,7 @@ impl fmt::Debug for EngineError {
 }
 
 impl EngineError {
-    /// What to do about it.
+    /// Returns the error's category, which determines how the caller should react.
     pub fn kind(&self) -> ErrorKind {
         match self {
             EngineError::InUse { .. }

@@ -1,4 +1,4 @@
-//! Background work of the tree, held to the log.
+//! Background jobs of the tree, checked against the log's durability.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tinykv_lsm::{JobKind, JobReport};
 
 use crate::{Engine, EngineError};
 
-/// A piece of background work, claimed: nobody else gets it. Dropping it unrun gives it back.
+/// An exclusively claimed background job. Dropping it without running it releases the claim.
 #[derive(Debug)]
 pub struct Job {
     engine: Engine,
@@ -18,32 +18,34 @@ impl Job {
         Job { engine, job }
     }
 
-    /// What it will do.
+    /// Returns the kind of the job.
     pub fn kind(&self) -> JobKind {
         self.job.kind()
     }
 
-    /// Whether it would flush what the log has not made durable: sync the log first. Never so in
-    /// a store, where entries are applied once durable; the standalone store applies buffered
-    /// writes before.
+    /// Returns whether the log must be synced first, because the job would flush entries that are
+    /// not yet durable.
+    ///
+    /// This is never true in a cluster store, which applies entries only once they are durable. The
+    /// standalone store applies buffered writes earlier.
     pub fn needs_log_sync(&self) -> bool {
         let durable = |(origin, index)| self.engine.is_durable(origin, index);
         !self.job.flushes().into_iter().all(durable)
     }
 
-    /// Does it.
+    /// Runs the job.
     ///
     /// # Panics
-    /// When it would flush what the log has not made durable (invariant 6).
+    /// Panics if the job would flush entries that are not durable in the log (invariant 6).
     pub fn run(self) -> Result<JobReport, EngineError> {
         self.run_paced(|_| ())
     }
 
-    /// As [`Job::run`], but it says again and again how long to pause; see
+    /// Like [`Job::run`], but calls `pause` periodically with the time to pause; see
     /// [`tinykv_lsm::Job::run_paced`].
     ///
     /// # Panics
-    /// As [`Job::run`].
+    /// Panics under the same condition as [`Job::run`].
     pub fn run_paced(self, pause: impl FnMut(Duration)) -> Result<JobReport, EngineError> {
         for (origin, index) in self.job.flushes() {
             self.engine.assert_durable(origin, index, "flushes");

@@ -1,21 +1,22 @@
-//! The storage engine of a process: its log (`tinykv-wal`) and its tree (`tinykv-lsm`), opened
-//! together, recovered and kept in step.
+//! The storage engine: a write-ahead log (`tinykv-wal`) and an LSM tree (`tinykv-lsm`) that are
+//! opened and recovered together and kept consistent.
 //!
-//! The log is the only write-ahead log there is; the tree has none of its own. What was applied
-//! from the log and not flushed is applied again after a restart. What that takes, the nine
-//! invariants, stands in `tinykv-wal`; the ones between the two halves are kept here:
+//! The tree has no write-ahead log of its own. Entries that were applied but not flushed are
+//! replayed from the log after a restart. `tinykv-wal` documents the nine invariants that this
+//! requires. This crate enforces those that involve both the log and the tree:
 //!
-//! * Every batch that reaches the tree advances the applied index of a group, and never beyond
-//!   what the own log has made durable ([`Engine::write`], [`Job::run`]; 1, 2, 6).
-//! * The log is cut only up to the *flushed* applied index; when a group that is slow or idle
-//!   holds the oldest segment, the tree is asked for a flush ([`Engine::maintain`]; 3).
-//! * A snapshot is taken in only after its `Installing` is durable in the log, and again after a
-//!   crash before `Installed` ([`Engine::install`]; 5, 8).
+//! * Every batch written to the tree advances a group's applied index, and never beyond the durable
+//!   end of the local log ([`Engine::write`], [`Job::run`]; invariants 1, 2 and 6).
+//! * The log is truncated only up to the *flushed* applied index. When a slow or idle group pins
+//!   the oldest segment, the engine requests a flush ([`Engine::maintain`]; invariant 3).
+//! * A snapshot is ingested only after its `Installing` record is durable, and is ingested again
+//!   after a crash that precedes `Installed` ([`Engine::install`]; invariants 5 and 8).
 //!
-//! Two users: a store, where replicas write the log and apply, and the single-node store of this
-//! crate, [`Standalone`], for which the log has one local group and no consensus.
+//! The engine has two users. In a cluster store, replicas write the log and apply its entries. In
+//! [`Standalone`], this crate's single-node store, the log holds one local group and there is no
+//! consensus.
 //!
-//! # A store in one process
+//! # An embedded store
 //!
 //! ```
 //! use tinykv_engine::{Direction, Durability, Standalone, StandaloneOptions, WriteBatch};
@@ -46,7 +47,8 @@
 //! # }
 //! ```
 //!
-//! What such a program needs of the crates below is exported here, so this one dependency is enough.
+//! This crate re-exports the types that such a program needs from the lower crates, so it is the
+//! only dependency required.
 
 mod engine;
 mod error;

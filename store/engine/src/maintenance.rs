@@ -1,32 +1,37 @@
-//! Keeping the log short: what may be cut, and whose flush has to come first (invariant 3).
+//! Log maintenance: truncates the log, and requests the flushes that must precede truncation
+//! (invariant 3).
 
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_wal::{Batch, Record, Wal};
 
 use crate::{Engine, EngineError};
 
-/// What a round of maintenance did.
+/// The result of one round of log maintenance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Maintenance {
-    /// Logs that were cut because they held the oldest segment of a log over its target. Their
-    /// replicas should know (a follower further behind now needs a snapshot).
+    /// Groups whose logs were truncated because they pinned the oldest segment of a log above its
+    /// target size. Their replicas should be notified, since a follower that is further behind
+    /// needs a snapshot.
     pub truncated: Vec<(GroupId, EntryId)>,
-    /// Segments that became free.
+    /// The number of segments freed.
     pub recycled: u32,
-    /// Groups whose log turned out to be unreadable: to be replaced (D6).
+    /// Groups whose log could not be read. Their peers must be replaced (D6).
     pub unreadable: Vec<GroupId>,
-    /// Whether the tree was asked for a flush, so that more can be cut soon.
+    /// Whether a flush was requested, so that more of the log can be truncated soon.
     pub asked_for_flush: bool,
-    /// No space could be reserved ahead for the log (D8).
+    /// Whether reserving disk space for the log failed (D8).
     pub low_on_space: bool,
-    /// Why the log left something for the next call, other than a lack of space.
+    /// The reason that work was postponed to the next call, unless it was a lack of space.
     pub postponed: Option<String>,
 }
 
 impl Engine {
-    /// Maintenance of the log, by its owner, every 100 ms or so and when `append` says `Full`:
-    /// recycles segments, and where groups hold the oldest one of a log over its target, cuts
-    /// them to what the tree has flushed or asks the tree for a flush.
+    /// Runs one round of log maintenance. The log's owner should call it about every 100 ms, and
+    /// whenever `append` returns `Full`.
+    ///
+    /// Recycles unused segments. If the log is above its target size, also truncates the groups
+    /// that pin its oldest segment up to their flushed index, and requests a flush if that is not
+    /// enough.
     pub fn maintain(&self, log: &mut Wal) -> Result<Maintenance, EngineError> {
         let found = log.maintain()?;
         let mut maintenance = Maintenance {

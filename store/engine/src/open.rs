@@ -1,4 +1,4 @@
-//! Opening both halves and comparing what they know.
+//! Opens the log and the tree, and checks that they are consistent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,29 +13,30 @@ use tinykv_wal::{Damage, RecoveredGroup, Wal};
 
 use crate::{Engine, EngineError, EngineOptions};
 
-/// What a start found, and the log's writer.
+/// The state recovered at startup, and the log writer.
 #[derive(Debug)]
 pub struct Recovery {
-    /// The log's writer, for its one owner.
+    /// The log writer, which has a single owner.
     pub writer: Wal,
-    /// Every group that lives here.
+    /// All live groups in this engine.
     pub groups: BTreeMap<GroupId, GroupRecovery>,
-    /// Payloads of the tombstones that nobody has forgotten.
+    /// The payloads of the tombstones that have not been forgotten.
     pub tombstones: BTreeMap<GroupId, Bytes>,
-    /// Damage found at this start; the groups it may have hit carry
-    /// [`RecoveredGroup::damaged`], at this start and all later ones (D6).
+    /// Damage found at this startup. Groups that may be affected have [`RecoveredGroup::damaged`]
+    /// set, at this and every later startup (D6).
     pub damaged: Vec<Damage>,
-    /// Log frames thrown away behind a torn end: they were never promised to anybody.
+    /// The number of log frames discarded after a torn tail. They were never acknowledged as
+    /// durable.
     pub torn_frames: u64,
 }
 
-/// One group as log and tree know it.
+/// A group's recovered state, from both the log and the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupRecovery {
-    /// What the log knows.
+    /// The state recovered from the log.
     pub log: RecoveredGroup,
-    /// What the tree holds of it, durably. Entries behind are applied again. 0 for a group whose
-    /// birth is still to be replayed by another one's entry (invariant 7).
+    /// The applied index that is durable in the tree. Later entries are applied again. It is 0 for
+    /// a group that has yet to be created by replaying another group's entry (invariant 7).
     pub applied: LogIndex,
 }
 
@@ -58,15 +59,15 @@ pub(crate) fn open(
         _ => EngineError::from(e),
     })?;
     let (wal_dir, lsm_dir) = (dir.join("wal"), dir.join("lsm"));
-    // Opening either half writes, so the tree is looked at before.
+    // Inspect the tree first, because opening the log or the tree writes to disk.
     let tree = Lsm::look(&env, &lsm_dir)?;
     let tree_is_used = tree.as_ref().is_some_and(|applied| !applied.is_empty());
     if tree_is_used && !Wal::exists(&*env, &wal_dir)? {
-        return Err(missing(wal_dir, "the tree holds what stood in it"));
+        return Err(missing(wal_dir, "the tree holds data from the log"));
     }
     let (mut writer, recovered) = Wal::open(env.clone(), &wal_dir, options.wal)?;
     if tree.is_none() && !(recovered.groups.is_empty() && recovered.tombstones.is_empty()) {
-        return Err(missing(lsm_dir, "the log knows groups"));
+        return Err(missing(lsm_dir, "the log contains groups"));
     }
     let lsm = Lsm::open(env, &lsm_dir, options.lsm)?;
     let engine = Engine::new(dir, lock, lsm, writer.reader());
@@ -77,7 +78,8 @@ pub(crate) fn open(
         (group, GroupRecovery { log, applied })
     };
     let mut groups: BTreeMap<_, _> = recovered.groups.into_iter().map(with_tree).collect();
-    // Of a group that is neither born nor dead the log has lost everything; the tree gives it away.
+    // If the tree has a group with neither a birth nor a tombstone in the log, the log has lost all
+    // of that group's records.
     for (origin, applied) in engine.lsm().flushed() {
         let (group, applied) = (GroupId(origin.0), LogIndex(applied));
         if !recovered.tombstones.contains_key(&group) {
@@ -106,7 +108,7 @@ pub(crate) fn open(
     Ok((engine, recovery))
 }
 
-/// Half of the directory is gone.
+/// Returns the error for a missing log or tree directory.
 fn missing(path: PathBuf, though: &str) -> EngineError {
     EngineError::Damaged {
         path,
@@ -114,18 +116,19 @@ fn missing(path: PathBuf, though: &str) -> EngineError {
     }
 }
 
-/// Where log and tree cannot both be right: acknowledged data is gone. Marks the groups.
+/// Marks groups as damaged if their log and tree states contradict each other, which means that
+/// acknowledged data is lost. Returns the damage found.
 ///
-/// This also finds what no watermark convicts: the loss of the log's last frames, when the tree
-/// has flushed what stood in them. And it finds groups that the log does not know at all any more.
+/// This also detects two losses that the watermark cannot: the log's last frames, if the tree has
+/// flushed their contents, and groups that are missing from the log entirely.
 fn contradictions(engine: &Engine, groups: &mut BTreeMap<GroupId, GroupRecovery>) -> Vec<Damage> {
     let mut damage = Vec::new();
     for found in groups.values_mut() {
         let (log, applied) = (&mut found.log, found.applied);
         let what = if applied > log.last.index {
-            "the log of a group ends before what the tree has flushed"
+            "the log of a group ends before the tree's applied index"
         } else if applied.0 > 0 && applied < log.truncated.index && log.installing.is_none() {
-            "the log of a group is cut beyond what the tree holds"
+            "the log of a group is truncated beyond the tree's applied index"
         } else {
             continue;
         };

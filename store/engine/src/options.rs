@@ -1,4 +1,4 @@
-//! Settings.
+//! Options of the engine and the standalone store.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use tinykv_wal::WalOptions;
 
 use crate::EngineError;
 
-/// Settings of the two halves.
+/// Options of the log and the LSM tree.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EngineOptions {
-    /// Of the log.
+    /// Options of the write-ahead log.
     pub wal: WalOptions,
-    /// Of the tree.
+    /// Options of the LSM tree.
     pub lsm: LsmOptions,
 }
 
 impl EngineOptions {
-    /// Refuses options that contradict each other, with one sentence.
+    /// Checks that the options are consistent. The error describes the problem in one sentence.
     pub fn validate(&self) -> Result<(), EngineError> {
         self.wal.validate()?;
         self.lsm.validate()?;
@@ -25,26 +25,27 @@ impl EngineOptions {
     }
 }
 
-/// Settings of a [`crate::Standalone`] store.
+/// Options of a [`crate::Standalone`] store.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StandaloneOptions {
-    /// Of log and tree.
+    /// Options of the log and the LSM tree.
     pub engine: EngineOptions,
-    /// A batch whose keys and values take more bytes than this is refused. It must fit a segment
-    /// of the log.
+    /// Maximum total size of a batch's keys and values, in bytes. Larger batches are rejected. A
+    /// batch of this size must fit in one log segment.
     pub batch_bytes_max: u64,
-    /// Writes of concurrent callers are committed together up to this many bytes.
+    /// Maximum size of the concurrent writes that are committed together, in bytes.
     pub group_bytes_max: u64,
-    /// Threads for flushes and compactions. 0: none; callers do the work that is due behind their
-    /// own writes, which makes the store deterministic.
+    /// Number of threads for flushes and compactions. With 0, callers run pending background work
+    /// after their own writes, which makes the store deterministic.
     pub background_threads: usize,
-    /// How often every table goes through the tree's compaction filter once more, if it has one, so
-    /// that what has outlived its use goes even where nobody writes. All tables are written anew each
-    /// time. Zero: only when other compactions come by.
+    /// Interval at which all tables are passed through the compaction filter, if there is one. This
+    /// removes obsolete entries even from key ranges that receive no writes.
+    ///
+    /// Each pass rewrites every table. With zero, the filter runs only during ordinary compactions.
     pub revisit_every: Duration,
 }
 
-/// Once a day: in so long a time what a store holds is written anew without being noticed.
+/// Once a day, which is rare enough that rewriting the whole store has no noticeable cost.
 const REVISIT_EVERY: Duration = Duration::from_hours(24);
 
 impl Default for StandaloneOptions {
@@ -59,13 +60,14 @@ impl Default for StandaloneOptions {
     }
 }
 
-/// Bytes a batch may take in the log beyond its keys and values: its record, and a few for each
-/// of its operations, of which there is at least one key byte each in all but odd cases.
+/// Allowance for a batch's size in the log beyond its keys and values, in bytes. It covers the
+/// record and a few bytes per operation. Except in unusual cases, each operation has at least one
+/// key byte.
 const BATCH_OVERHEAD: u64 = 64 << 10;
 
 impl StandaloneOptions {
-    /// For stores of some megabytes that should reserve little: log segments of 1 MiB, memtables
-    /// of 4 MiB, a cache of 8 MiB, one background thread.
+    /// Returns options for a store of a few megabytes that should reserve few resources: 1 MiB log
+    /// segments, 4 MiB memtables, an 8 MiB cache and one background thread.
     pub fn small() -> StandaloneOptions {
         StandaloneOptions {
             engine: EngineOptions {
@@ -88,7 +90,7 @@ impl StandaloneOptions {
         }
     }
 
-    /// Refuses options that contradict each other, with one sentence.
+    /// Checks that the options are consistent. The error describes the problem in one sentence.
     pub fn validate(&self) -> Result<(), EngineError> {
         self.engine.validate()?;
         let segment = u64::from(self.engine.wal.segment_bytes);

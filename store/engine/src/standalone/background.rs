@@ -1,7 +1,7 @@
-//! Flushes, compactions and maintenance of the log, on threads of the store or behind its callers.
+//! Flushes, compactions and log maintenance, run by the store's threads or by its callers.
 //!
-//! The threads only loop over the steps of the engine; they are here because an embedded store
-//! has no shell to bring its own. With none, callers do the work behind their writes.
+//! The threads only call the engine's steps in a loop. They are started here because an embedded
+//! store has no server to provide them. Without threads, callers do the work after their writes.
 
 use std::io;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use super::commit::Log;
 use super::{Inner, LOCAL, TERM, command};
 use crate::{Engine, EngineError, Job};
 
-/// How often an idle store looks after its log; also how long a thread that failed waits.
+/// Interval between rounds of log maintenance in an idle store, and the delay after a failed job.
 const MAINTENANCE_EVERY: Duration = Duration::from_millis(100);
-/// A small write brakes for at most this long while there is still room, and each time when there
-/// is none.
+/// Maximum delay of a small write under back-pressure. Also the wait between checks while writes
+/// are stalled.
 const BRAKE: Duration = Duration::from_millis(10);
-/// What is as large as so many small writes brakes as they would together.
+/// Size of a small write, in bytes. A larger write is delayed proportionally longer.
 const BRAKE_BYTES: u64 = 64 << 10;
-/// Nobody brakes for longer while there is still room.
+/// Maximum delay of any write, unless writes are stalled.
 const BRAKE_MAX: Duration = Duration::from_millis(250);
-/// Bytes of log read at a time when replaying.
+/// Bytes of log read at a time during replay.
 const REPLAY_BYTES: usize = 4 << 20;
 
 /// Starts the background threads.
@@ -40,14 +40,14 @@ pub(super) fn start(inner: &Arc<Inner>) -> Result<Vec<JoinHandle<()>>, EngineErr
 }
 
 impl Inner {
-    /// A background thread. The first one also looks after the log, not more often than an idle
-    /// store needs: maintenance that finds the log idle syncs it.
+    /// The main loop of a background thread. The first thread also maintains the log, but no more
+    /// often than an idle store needs, because maintenance syncs an idle log.
     fn work(&self, maintains_log: bool) {
         let mut maintained = self.env.now();
         while !self.committer.is_closed() {
             if maintains_log && self.env.now().saturating_sub(maintained) >= MAINTENANCE_EVERY {
                 maintained = self.env.now();
-                // Noted by the committer, which tells the writers.
+                // The committer records a fatal error and returns it to writers.
                 let _ = self.maintenance();
             }
             if !matches!(self.run_paced(), Ok(true)) {
@@ -56,20 +56,21 @@ impl Inner {
         }
     }
 
-    /// What a caller does behind its own acknowledged write.
+    /// Triggers background work after a caller's write has committed.
     pub(super) fn after_write(&self, bytes: u64) {
         if self.options.background_threads > 0 {
-            // A memtable fills up in this many steps; nothing is due more often.
+            // Wake the threads this many times per memtable; work never becomes due more often.
             const STEPS: u64 = 16;
             let step = self.options.engine.lsm.memtable_bytes_max / STEPS;
             self.committer.wake_after(bytes, step);
             return;
         }
-        // The write is done whatever happens here; the committer tells the next writer.
+        // The write has already succeeded. The committer reports any error to the next writer.
         while let Ok(true) = self.run_job() {}
     }
 
-    /// Back-pressure: the fuller, the slower; when full, not before there is room.
+    /// Applies back-pressure: delays the write in proportion to the pressure, and blocks at full
+    /// pressure until there is room.
     pub(super) fn admit(&self, bytes: u64) -> Result<(), EngineError> {
         let own_threads = self.options.background_threads > 0;
         loop {
@@ -97,22 +98,23 @@ impl Inner {
         }
     }
 
-    /// Does one piece of background work here, if any is due.
+    /// Runs one background job on the calling thread, if one is due.
     pub(super) fn run_job(&self) -> Result<bool, EngineError> {
         self.run_planned(Engine::plan, &mut |_| ())
     }
 
-    /// As `run_job`, but compactions leave the disk to others as long as they can.
+    /// Like `run_job`, but paces compactions to leave as much disk bandwidth as possible to other
+    /// I/O.
     fn run_paced(&self) -> Result<bool, EngineError> {
         self.run_planned(Engine::plan, &mut |time| self.pause(time))
     }
 
-    /// What a thread does while its compaction pauses: flushes that become due, for writers wait
-    /// for those, and perhaps there is no other thread.
+    /// Waits for `time` during a paced compaction, running any flushes that become due. Writers
+    /// wait for those flushes, and there may be no other thread to run them.
     fn pause(&self, time: Duration) {
         let until = self.env.now() + time;
         loop {
-            // An error is noted by the committer, which tells the writers.
+            // The committer records any error and returns it to writers.
             let _ = self.run_planned(Engine::plan_brief, &mut |_| ());
             let left = until.saturating_sub(self.env.now());
             if left.is_zero() || !self.committer.wait_for_work(left) {
@@ -140,8 +142,8 @@ impl Inner {
         Ok(true)
     }
 
-    /// Sends all tables through the compaction filter once more, now and then; the compactions that
-    /// this makes due come after all others.
+    /// Periodically schedules all tables for another pass through the compaction filter. The
+    /// resulting compactions have the lowest priority.
     fn revisit_when_due(&self) {
         let every = self.options.revisit_every;
         let now = self.env.now();
@@ -152,8 +154,8 @@ impl Inner {
         }
     }
 
-    /// A job that the log is durable for. It is never held while waiting for the log: whoever
-    /// has the log may be waiting for the job.
+    /// Claims a job for which the log is already durable. A job is never held while waiting for the
+    /// log, because the log's holder may be waiting for that job.
     fn claim_job(&self, plan: fn(&Engine) -> Option<Job>) -> Result<Option<Job>, EngineError> {
         loop {
             self.committer.open()?;
@@ -165,8 +167,8 @@ impl Inner {
         }
     }
 
-    /// Cuts the log to what is flushed, and lets it recycle and reserve. What takes long is done while others
-    /// write.
+    /// Truncates the log to the flushed index, recycles segments and reserves space. The slow step,
+    /// filling a spare file, runs without blocking writers.
     fn maintenance(&self) -> Result<(), EngineError> {
         let spare = self.committer.lead(|log| {
             let spare = log.wal.begin_spare().unwrap_or_default();
@@ -183,7 +185,7 @@ impl Inner {
         let Some(mut spare) = spare else {
             return Ok(());
         };
-        // One that could not be filled is tried again by the next maintenance.
+        // If filling fails, the next round of maintenance retries it.
         let _ = spare.fill();
         self.committer.lead(|log| {
             log.wal.end_spare(spare);
@@ -206,7 +208,8 @@ impl Inner {
         Ok(())
     }
 
-    /// For a leader whose log is full: flushes, so that everything can be cut.
+    /// Flushes the tree so that the whole log can be truncated. The leader calls this when the log
+    /// is full.
     pub(super) fn make_room(&self, log: &mut Log) -> Result<(), EngineError> {
         log.wal.sync()?;
         self.engine.lsm().flush()?;
@@ -224,7 +227,7 @@ impl Inner {
         self.committer.lead(|log| self.make_room(log))
     }
 
-    /// Applies what the log holds and the tree has not flushed.
+    /// Applies the log entries that the tree has not flushed.
     pub(super) fn replay(&self) -> Result<(), EngineError> {
         let reader = self.engine.log_reader();
         let Some(extent) = reader.extent(LOCAL) else {
@@ -256,7 +259,7 @@ impl Inner {
     }
 }
 
-/// How long a write of this size waits at a pressure below 1.
+/// Returns the delay for a write of `bytes` at a pressure below 1.
 fn brake_time(pressure: f64, bytes: u64) -> Duration {
     let size = (bytes as f64 / BRAKE_BYTES as f64).max(1.0);
     BRAKE.mul_f64(pressure * size).min(BRAKE_MAX)

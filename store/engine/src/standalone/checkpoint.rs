@@ -1,4 +1,4 @@
-//! A copy of a running store.
+//! Checkpoints: copies of a running store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use super::{Inner, LOCAL, born_at};
 use crate::EngineError;
 
 impl Inner {
-    /// See [`super::Standalone::checkpoint`]. The copy is made beside its place and renamed into
-    /// it, so a crash leaves a directory named `….partial` at worst.
+    /// See [`super::Standalone::checkpoint`]. The copy is built next to `dir` and then renamed, so
+    /// a crash leaves at most a directory named `….partial`.
     pub(super) fn checkpoint(&self, dir: &Path) -> Result<(), EngineError> {
-        // Without a slash at the end, behind which the name of the partial copy would be inside.
+        // Strip any trailing slash, which would put the partial copy inside `dir`.
         let dir: &Path = &dir.components().collect::<PathBuf>();
         if dir.file_name().is_none() {
             return Err(EngineError::InvalidInput(format!(
@@ -31,13 +31,14 @@ impl Inner {
         self.committer.lead(|log| self.copy_to(log, dir))
     }
 
-    /// Nobody writes meanwhile: the log is ours.
+    /// Copies the store to `dir`. The caller holds the log, so there are no concurrent writes.
     fn copy_to(&self, log: &mut Log, dir: &Path) -> Result<(), EngineError> {
         let mut name = dir.as_os_str().to_owned();
         name.push(".partial");
         let partial = Path::new(&name);
         create_dir_durably(&*self.env, partial)?;
-        // The copy's tables may hold nothing that the own log has not made durable (invariant 6).
+        // The copy's tables may contain only entries that are durable in this store's log
+        // (invariant 6).
         log.wal.sync()?;
         self.engine.lsm().checkpoint(&partial.join("lsm"))?;
         let options = self.options.engine.wal.clone();

@@ -1,5 +1,5 @@
-//! A batch as the payload of a log entry: a format version, then operations, each a kind and
-//! length-prefixed byte strings.
+//! Encodes a batch as the payload of a log entry: a format version followed by the operations. Each
+//! operation is a kind byte followed by length-prefixed byte strings.
 
 use bytes::Bytes;
 use tinykv_lsm::{Operation, WriteBatch};
@@ -9,7 +9,7 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 
-/// The bytes of a batch, an allocation of their own.
+/// Encodes a batch into a new allocation.
 pub(super) fn encode(batch: &WriteBatch) -> Bytes {
     const OVERHEAD: usize = 9;
     let mut out = Vec::with_capacity(1 + batch.bytes() as usize + OVERHEAD * batch.len());
@@ -36,8 +36,8 @@ pub(super) fn encode(batch: &WriteBatch) -> Bytes {
     Bytes::from(out)
 }
 
-/// The opposite; `None` for bytes that no version up to this one wrote. Keys and values share the
-/// command's allocation, which holds little else.
+/// Decodes a batch, or returns `None` if the bytes are not in a known format. Keys and values share
+/// the command's allocation, which contains little else.
 pub(super) fn decode(command: &Bytes) -> Option<WriteBatch> {
     let mut batch = WriteBatch::new();
     if *command.first()? != VERSION {

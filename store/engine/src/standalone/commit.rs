@@ -1,10 +1,11 @@
 //! Group commit, led by the calling thread.
 //!
-//! Writers queue up. Whoever finds nobody leading becomes the leader: takes what waits (up to a
-//! limit in bytes), appends it as one record, syncs once if anybody asked for that, applies it in
-//! order, and wakes everybody. While it does, the next group gathers. Leadership is also how
-//! everything else that needs the log (maintenance, a flush that wants a sync, a checkpoint) gets it
-//! for itself.
+//! Writers join a queue. A writer that finds no leader becomes the leader. It takes the queued
+//! writes up to a byte limit, appends them as one record, syncs once if any of them requires it,
+//! applies them in order, and wakes all writers. Meanwhile, the next group forms.
+//!
+//! Other operations that need the log (maintenance, a flush that requires a sync, a checkpoint)
+//! also get exclusive access by becoming the leader.
 
 mod group;
 
@@ -23,40 +24,41 @@ use tinykv_wal::{Batch, Record, Wal, WalError};
 use super::{Durability, LOCAL, TERM, command};
 use crate::{EngineError, ErrorKind, StandaloneOptions};
 
-/// Bytes that the record of an entry takes in the log beside its payload, at most.
+/// Maximum overhead of an entry's log record beyond its payload, in bytes.
 const RECORD_OVERHEAD: usize = 96;
 
-/// The log and who may use it.
+/// The log, and the queue that controls access to it.
 #[derive(Debug)]
 pub(super) struct Committer {
     queue: Mutex<Queue>,
-    /// A group is done, or leadership is free.
+    /// Signalled when a group has committed or leadership is released.
     changed: Condvar,
-    /// A job of the tree is done, or none will be. Not told of other writers' groups, so that a
-    /// writer that brakes does so however many there are.
+    /// Signalled when a background job ends or the store closes. Group commits do not signal it, so
+    /// the delay of a throttled writer does not depend on the number of other writers.
     relieved: Condvar,
-    /// There may be work for the background threads.
+    /// Signalled when there may be work for the background threads.
     work: Condvar,
-    /// Bytes written since they were last told so.
+    /// Bytes written since the background threads were last woken.
     unannounced: AtomicU64,
-    /// Held by the leader alone, so nobody ever waits for it.
+    /// Locked only by the leader, so the lock is never contended.
     log: Mutex<Log>,
     group_bytes_max: u64,
-    /// Largest command that the log takes.
+    /// Maximum size of a command in the log, in bytes.
     command_bytes_max: usize,
 }
 
-/// What the leader owns.
+/// The state that the leader has exclusive access to.
 #[derive(Debug)]
 pub(super) struct Log {
     pub(super) wal: Wal,
-    /// The last entry appended.
+    /// The index of the last entry appended.
     pub(super) last: LogIndex,
 }
 
 impl Log {
-    /// Puts an empty command in the place of the entries behind `last`, which were refused because
-    /// there was no space to sync them. If that fails as well, the next group takes their place.
+    /// Replaces the entries after `last` with an empty command. Those entries were rejected because
+    /// there was no space to sync them. If the replacement also fails, the next group overwrites
+    /// them.
     fn void_entries(&mut self) {
         let index = self.last.next();
         let entry = Entry {
@@ -77,12 +79,13 @@ impl Log {
 struct Queue {
     waiting: VecDeque<Arc<Ticket>>,
     leading: bool,
-    /// Writers of synced groups that have yet to wake up. The next group waits for them: they are about to write
-    /// again, and would otherwise miss every second sync.
+    /// The number of synced writers in earlier groups that have not woken up yet. The next group
+    /// waits for them, because they are about to write again and would otherwise miss every second
+    /// sync.
     leaving: usize,
-    /// The error after which no write is accepted any more.
+    /// The fatal error, if any. All later writes are rejected with it.
     failed: Option<EngineError>,
-    /// Why the last background job could not be done, until one is.
+    /// The error of the last background job, cleared when a job succeeds.
     stalled: Option<EngineError>,
     closed: bool,
 }
@@ -91,7 +94,7 @@ struct Queue {
 #[derive(Debug)]
 struct Ticket {
     command: Bytes,
-    /// Taken by the leader.
+    /// The batch, until the leader takes it.
     batch: Mutex<WriteBatch>,
     bytes: u64,
     durability: Durability,
@@ -112,7 +115,7 @@ impl Committer {
         }
     }
 
-    /// Fails when the store was closed.
+    /// Returns an error if the store is closed.
     pub(super) fn open(&self) -> Result<(), EngineError> {
         if self.queue.lock().closed {
             return Err(EngineError::Closed);
@@ -124,7 +127,7 @@ impl Committer {
         self.queue.lock().closed
     }
 
-    /// Nothing is accepted from now on; who waits is refused. Returns when nobody leads.
+    /// Rejects all waiting and future writes, and blocks until the current leader has finished.
     pub(super) fn close(&self) {
         let mut queue = self.queue.lock();
         queue.closed = true;
@@ -136,8 +139,8 @@ impl Committer {
         }
     }
 
-    /// Waits until background threads may have something to do, or for a while; false when the
-    /// time is over or the store closed.
+    /// Waits up to `at_most` for a signal that there may be background work. Returns `false` on
+    /// timeout or if the store is closed.
     pub(super) fn wait_for_work(&self, at_most: Duration) -> bool {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -147,7 +150,7 @@ impl Committer {
         !waited.timed_out() && !queue.closed
     }
 
-    /// Wakes the background threads once in so many written bytes.
+    /// Wakes the background threads once every `step` bytes written.
     pub(super) fn wake_after(&self, bytes: u64, step: u64) {
         if self.unannounced.fetch_add(bytes, Ordering::Relaxed) + bytes >= step {
             self.unannounced.store(0, Ordering::Relaxed);
@@ -155,7 +158,7 @@ impl Committer {
         }
     }
 
-    /// A job of the tree is done, or could not be.
+    /// Records the result of a background job and wakes throttled writers.
     pub(super) fn job_ended(&self, result: Result<(), EngineError>) {
         let mut queue = self.queue.lock();
         match result {
@@ -166,7 +169,7 @@ impl Committer {
         self.relieved.notify_all();
     }
 
-    /// Waits for a job to end, as one brake step of a writer.
+    /// Delays a writer until a background job ends or `at_most` elapses.
     pub(super) fn brake(&self, at_most: Duration) -> Result<(), EngineError> {
         let mut queue = self.queue.lock();
         queue.accepting()?;
@@ -174,12 +177,12 @@ impl Committer {
         queue.accepting()
     }
 
-    /// The error that keeps background work from being done.
+    /// Returns the error that is blocking background work, if any.
     pub(super) fn stalled(&self) -> Option<EngineError> {
         self.queue.lock().stalled.clone()
     }
 
-    /// The log for oneself.
+    /// Becomes the leader and runs `act` with exclusive access to the log.
     pub(super) fn lead<R>(
         &self,
         act: impl FnOnce(&mut Log) -> Result<R, EngineError>,
@@ -207,8 +210,8 @@ impl Committer {
     }
 }
 
-/// Being the leader; given up when dropped. A leader that panics leaves log and tree in a state
-/// nobody knows, so nobody writes after it.
+/// A guard that holds leadership until dropped. A leader that panics leaves the log and the tree in
+/// an unknown state, so all later writes are rejected.
 #[derive(Debug)]
 struct Leadership<'a> {
     committer: &'a Committer,
@@ -246,7 +249,7 @@ impl Queue {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Remembers an error after which the log or the tree cannot be trusted to go on.
+    /// Records the error if it is fatal, meaning that the log or the tree cannot safely continue.
     fn note(&mut self, error: &EngineError) {
         if error.kind() == ErrorKind::Failed && self.failed.is_none() {
             self.failed = Some(error.clone());

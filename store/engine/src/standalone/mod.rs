@@ -1,9 +1,9 @@
-//! The single-node store: log and tree, one local group, no consensus.
+//! The single-node store: a log and a tree with one local group and no consensus.
 //!
-//! A write is encoded once and becomes one entry of the local group's log; its index is the
-//! applied index that the tree keeps with it. Callers that arrive while another one writes are
-//! committed together with the next: one append, one fsync, one insertion. The thread that finds
-//! nobody leading leads (`commit`), so no thread stands between a caller and the disk.
+//! Each write is encoded once and becomes one entry in the local group's log. The tree stores that
+//! entry's index as its applied index. Writes that arrive during a commit are committed together
+//! afterwards, with one append, one fsync and one insertion. A calling thread leads each commit
+//! (`commit`), so writes need no handoff to a dedicated writer thread.
 
 mod background;
 mod checkpoint;
@@ -28,52 +28,54 @@ use crate::{Engine, EngineError, Recovery, StandaloneOptions};
 use commit::{Committer, Log};
 pub use scan::{Direction, Scan};
 
-/// The one group of a standalone store's log.
+/// The only group in a standalone store's log.
 const LOCAL: GroupId = GroupId(1);
-/// There are no elections, so there is one term.
+/// The only term, since there are no elections.
 const TERM: Term = Term(1);
-/// Longer keys are refused.
+/// Maximum key length, in bytes.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
-/// When a write is acknowledged.
+/// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is on the disk: it survives power loss.
+    /// Acknowledged once it is on disk. The write survives power loss.
     Synced,
-    /// When the operating system has it: it survives the end of the process, not power loss.
-    /// What does survive is always a prefix of the writes.
+    /// Acknowledged once it is passed to the operating system. The write survives a process crash,
+    /// but may not survive power loss. The surviving writes are always a prefix of all writes.
     Buffered,
 }
 
-/// An embedded, durable, ordered store. Shared between threads by reference or in an `Arc`.
+/// An embedded, durable, ordered key-value store. Threads can share it by reference or in an `Arc`.
 ///
-/// Dropping it stops its threads; [`Standalone::close`] also syncs and reports errors.
+/// Dropping the store stops its threads. [`Standalone::close`] also syncs the log and reports
+/// errors.
 #[derive(Debug)]
 pub struct Standalone {
     inner: Arc<Inner>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What callers and background threads share.
+/// State shared by callers and background threads.
 #[derive(Debug)]
 struct Inner {
     env: Arc<dyn Env>,
     engine: Engine,
     options: StandaloneOptions,
     committer: Committer,
-    /// When the tables were last told to go through the compaction filter; at first the opening.
+    /// The time at which the last compaction filter pass was scheduled; initially the time of
+    /// opening.
     revisited: Mutex<Duration>,
 }
 
-/// The store at one moment. It stays readable whatever happens to the store.
+/// A point-in-time view of the store. It remains readable regardless of later changes to the store.
 #[derive(Clone, Debug)]
 pub struct StandaloneSnapshot {
     snapshot: Snapshot,
 }
 
 impl Standalone {
-    /// Opens or creates the store in a directory of this machine, such as `"db"`, as
-    /// [`Standalone::open`] does in any environment.
+    /// Opens or creates a store in a local directory, such as `"db"`. [`Standalone::open`] does the
+    /// same in any environment.
     pub fn open_dir(
         dir: impl AsRef<Path>,
         options: StandaloneOptions,
@@ -81,11 +83,11 @@ impl Standalone {
         Standalone::open(OsEnv::shared(), dir.as_ref(), options)
     }
 
-    /// Opens or creates the store in `dir`; what was written and not yet flushed is applied again.
+    /// Opens or creates a store in `dir`, and replays the writes that were not flushed.
     ///
     /// # Errors
-    /// See [`EngineError::kind`]. A directory with damage that acknowledged writes stood in is
-    /// refused as `Damaged`: nothing else holds a copy.
+    /// See [`EngineError::kind`]. Returns `Damaged` if acknowledged writes are unreadable, because
+    /// there is no replica to restore them from.
     pub fn open(
         env: Arc<dyn Env>,
         dir: &Path,
@@ -109,7 +111,7 @@ impl Standalone {
         })
     }
 
-    /// Sets a key.
+    /// Sets the value of a key.
     pub fn put(
         &self,
         key: impl Into<Bytes>,
@@ -121,35 +123,36 @@ impl Standalone {
         self.write(batch, durability)
     }
 
-    /// Removes a key; one that is not there is fine.
+    /// Removes a key. Removing a missing key is not an error.
     pub fn delete(&self, key: impl Into<Bytes>, durability: Durability) -> Result<(), EngineError> {
         let mut batch = WriteBatch::new();
         batch.delete(key);
         self.write(batch, durability)
     }
 
-    /// Writes a batch: all of it becomes visible at once and survives a crash together.
+    /// Writes a batch atomically: all of it becomes visible at once, and a crash preserves all of
+    /// it or none.
     ///
     /// # Errors
-    /// `Refused` and `Retry` errors wrote nothing. After `Failed` the fate of the batch is
-    /// unknown, and every later write fails the same way (D4).
+    /// After a `Refused` or `Retry` error, nothing was written. After `Failed`, the batch may or
+    /// may not have been applied, and every later write fails with the same error (D4).
     pub fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), EngineError> {
         validate(&batch, self.inner.options.batch_bytes_max)?;
         self.inner.write(batch, durability)
     }
 
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.snapshot()?.get(key)
     }
 
-    /// The values of several keys at one moment, in the order asked.
+    /// Returns the values of several keys from one snapshot, in the order of `keys`.
     pub fn multi_get<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>, EngineError> {
         self.snapshot()?.multi_get(keys)
     }
 
-    /// Keys and values of `start..end` at one moment, in either direction; an empty `end` means
-    /// to the last key.
+    /// Returns an iterator over the keys and values in `start..end`, read from one snapshot in the
+    /// given direction. An empty `end` means no upper bound.
     pub fn scan(
         &self,
         start: &[u8],
@@ -159,7 +162,7 @@ impl Standalone {
         self.snapshot()?.scan(start, end, direction)
     }
 
-    /// The store as of now.
+    /// Returns a snapshot of the store's current state.
     pub fn snapshot(&self) -> Result<StandaloneSnapshot, EngineError> {
         self.inner.committer.open()?;
         Ok(StandaloneSnapshot {
@@ -167,35 +170,36 @@ impl Standalone {
         })
     }
 
-    /// A copy of the store as of now in a directory that does not exist yet, on the same file
-    /// system; tables are shared by hard links. The copy opens like any store.
+    /// Copies the store's current state to `dir`, sharing tables through hard links. `dir` must not
+    /// exist and must be on the same file system. The copy can be opened like any other store.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), EngineError> {
         self.inner.checkpoint(dir)
     }
 
-    /// Makes everything written so far durable, buffered writes too.
+    /// Makes all earlier writes durable, including buffered ones.
     pub fn sync(&self) -> Result<(), EngineError> {
         self.inner.sync()
     }
 
-    /// Flushes the memtables and cuts the log, so that the next opening has nothing to replay.
+    /// Flushes the memtables and truncates the log, so that reopening the store has nothing to
+    /// replay.
     pub fn flush(&self) -> Result<(), EngineError> {
         self.inner.flush()
     }
 
-    /// Does one piece of background work here, if any is due; for stores without threads of
-    /// their own.
+    /// Runs one background job on the calling thread, and returns whether one was due. Intended for
+    /// stores without background threads.
     pub fn run_job(&self) -> Result<bool, EngineError> {
         self.inner.run_job()
     }
 
-    /// Figures of the tree.
+    /// Returns the statistics of the LSM tree.
     pub fn statistics(&self) -> Statistics {
         self.inner.engine.lsm().statistics()
     }
 
-    /// Syncs, stops the threads and refuses everything from now on with
-    /// [`EngineError::Closed`]. The directory is free once the store is dropped.
+    /// Syncs the log and stops the background threads. Later operations fail with
+    /// [`EngineError::Closed`]. The directory stays locked until the store is dropped.
     pub fn close(&self) -> Result<(), EngineError> {
         let synced = self.inner.sync();
         self.stop();
@@ -221,17 +225,18 @@ impl Drop for Standalone {
 }
 
 impl StandaloneSnapshot {
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(self.snapshot.get(key)?)
     }
 
-    /// The values of several keys, in the order asked.
+    /// Returns the values of several keys, in the order of `keys`.
     pub fn multi_get<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>, EngineError> {
         Ok(self.snapshot.multi_get(keys)?)
     }
 
-    /// Keys and values of `start..end`; an empty `end` means to the last key.
+    /// Returns an iterator over the keys and values in `start..end`. An empty `end` means no upper
+    /// bound.
     pub fn scan(
         &self,
         start: &[u8],
@@ -242,7 +247,8 @@ impl StandaloneSnapshot {
     }
 }
 
-/// Takes over what a start found: a local group that is whole, or none yet.
+/// Takes over the recovered log, creating the local group if it does not exist. Fails if the local
+/// group is damaged or the log contains other groups.
 fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
     if let Some(group) = recovery.groups.keys().find(|group| **group != LOCAL) {
         return Err(EngineError::NotStandalone {
@@ -274,7 +280,7 @@ fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
     })
 }
 
-/// The birth of a local group whose tree holds everything up to an index.
+/// Returns the `Birth` record of a local group whose tree holds everything up to `index`.
 fn born_at(index: LogIndex) -> Record {
     Record::Birth {
         group: LOCAL,
@@ -296,7 +302,7 @@ fn validate(batch: &WriteBatch, bytes_max: u64) -> Result<(), EngineError> {
     }
     if !batch.applied_changes().is_empty() {
         return Err(EngineError::InvalidInput(
-            "a batch for a standalone store moves no applied index".to_owned(),
+            "a batch for a standalone store must not set an applied index".to_owned(),
         ));
     }
     for operation in batch.operations() {

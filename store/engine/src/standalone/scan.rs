@@ -1,4 +1,4 @@
-//! Reading a range in order.
+//! Ordered range scans.
 
 use bytes::Bytes;
 use tinykv_lsm::Iter;
@@ -14,7 +14,7 @@ pub enum Direction {
     Backward,
 }
 
-/// Keys and values of a range, read as they are asked for. After an error it has ended.
+/// A lazy iterator over the keys and values in a range. It ends after the first error.
 #[derive(Debug)]
 pub struct Scan {
     iter: Iter,

@@ -22,7 +22,7 @@ type Data = BTreeMap<Bytes, Bytes>;
 /// A group as it should be.
 #[derive(Clone, Debug, Default)]
 struct ModelGroup {
-    /// What the data is at each index from birth (or the last snapshot) on.
+    /// The group's data at each index since its creation or its last snapshot.
     states: BTreeMap<u64, Data>,
     /// The last entry appended.
     last: u64,
@@ -30,8 +30,8 @@ struct ModelGroup {
     durable: u64,
     /// The last entry applied.
     applied: u64,
-    /// What log and tree must hold at least after a crash: the last snapshot known installed, or
-    /// the birth.
+    /// The minimum index that the log and the tree must hold after a crash: that of the last
+    /// snapshot known to be installed, or of the group's creation.
     snapshot: u64,
     /// Snapshots whose installation began; after a crash the last ones may or may not be there.
     installing: BTreeMap<u64, Data>,
@@ -39,7 +39,7 @@ struct ModelGroup {
     dying: bool,
 }
 
-/// What drives the engine in the place of a store.
+/// A driver that uses the engine as a store would.
 struct Life {
     env: SimEnv,
     random: Prng,
@@ -446,8 +446,7 @@ impl Life {
                 self.finish_install(id, *snapshot, payload)?;
                 applied = applied.max(snapshot.index.0);
             }
-            // It never became durable; its index may be used by another entry.
-            // What never became durable leaves its index to other entries.
+            // The snapshot never became durable, so another entry may reuse its index.
             None => {
                 group.installing.split_off(&(group.snapshot + 1));
             }
@@ -464,8 +463,8 @@ impl Life {
         self.apply_upto(id, last)
     }
 
-    /// The durable tree is the result of a prefix of all writes, and none older than what was
-    /// told to be flushed.
+    /// Checks that the durable tree is the result of a prefix of all writes, which includes
+    /// everything reported as flushed.
     fn check_prefix(&mut self, engine: &Engine, recovery: &Recovery) {
         let found: BTreeMap<u64, u64> = engine
             .lsm()

@@ -81,7 +81,7 @@ fn bad_input_is_refused_and_nothing_is_written() {
         ),
         (
             store.write(moves_applied, Durability::Synced),
-            "a batch for a standalone store moves no applied index",
+            "a batch for a standalone store must not set an applied index",
         ),
     ];
     for (result, sentence) in refused {
@@ -443,9 +443,9 @@ fn half_of_a_directory_is_no_store() {
     for (half, sentence) in [
         (
             "wal",
-            "it is missing, though the tree holds what stood in it",
+            "it is missing, though the tree holds data from the log",
         ),
-        ("lsm", "it is missing, though the log knows groups"),
+        ("lsm", "it is missing, though the log contains groups"),
     ] {
         let env = whole.duplicate();
         let gone = dir.join(half);

@@ -278,7 +278,7 @@ fn a_checkpoint_is_the_store_at_its_moment() {
     );
 }
 
-/// Drops every value that is due, once it was told that values become due.
+/// A filter that drops every value starting with `due`, once it is enabled.
 #[derive(Debug, Default)]
 struct DueValues {
     told: AtomicBool,
@@ -290,7 +290,8 @@ impl CompactionFilter for DueValues {
     }
 }
 
-/// What has outlived its use goes though nobody writes any more, when the time has come and not before.
+/// Obsolete values are dropped without further writes, but not before the revisit interval has
+/// passed.
 #[test]
 fn tables_are_revisited_in_time() {
     let filter = Arc::new(DueValues::default());

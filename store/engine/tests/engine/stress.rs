@@ -1,8 +1,8 @@
 //! Many threads on one store on a real disk, each against its own oracle.
 //!
-//! Every thread has keys of its own, of which it always knows what a read must show, however many
-//! flushes, compactions and checkpoints go on; and pairs of keys that all threads write in one
-//! batch, so that whoever sees the two halves differ has seen half a batch.
+//! Each thread owns some keys, so it knows the correct result of every read, regardless of
+//! concurrent flushes, compactions and checkpoints. All threads also write shared pairs of keys in
+//! single batches, so a reader that sees a pair differ has seen a partial batch.
 //!
 //! `TINYKV_STRESS_SECONDS` makes it last that long.
 

@@ -1,4 +1,4 @@
-//! The way of one write: alone, or in a group that one of its writers leads.
+//! The write path: a write commits alone, or in a group led by one of its writers.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::EngineError;
 use crate::standalone::{Durability, Inner, LOCAL, TERM, command};
 
 impl Inner {
-    /// One caller's write, from queue to outcome.
+    /// Commits one caller's write, queueing it if necessary, and returns the result.
     pub(in crate::standalone) fn write(
         &self,
         batch: WriteBatch,
@@ -105,7 +105,7 @@ impl Inner {
         self.committer.queue.lock()
     }
 
-    /// Append, sync, apply.
+    /// Appends the commands to the log, syncs if required, and applies the batch to the tree.
     fn commit(
         &self,
         log: &mut Log,
@@ -147,8 +147,8 @@ impl Inner {
         log.last = last;
 
         all.applied(OriginId(LOCAL.0), last.0);
-        // Not `Engine::write`: buffered writes are applied before they are durable, and a flush
-        // of theirs syncs the log first (`run_job`).
+        // Bypass `Engine::write`, because buffered writes are applied before they are durable. The
+        // log is synced before they are flushed (`run_job`).
         match self.engine.lsm().write(&all) {
             Ok(_) => Ok(()),
             Err(error) => Err(EngineError::Diverged(error)),
