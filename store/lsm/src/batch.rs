@@ -1,36 +1,37 @@
-//! What is written at once: all of it becomes visible together and survives a crash together.
+//! Atomic write batches. A batch becomes visible all at once, and a crash preserves all of it or
+//! none.
 
 use bytes::Bytes;
 
 use crate::{LsmError, TableImage, key};
 
-/// Whose applied index is advanced: a Raft group, or the one local log of a standalone engine.
+/// Identifies the owner of an applied index: a Raft group, or the local log of a standalone engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OriginId(pub u64);
 
-/// One change of a batch. Later ones of a batch win over earlier ones.
+/// One operation in a batch. Later operations override earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// The key has this value from now on.
+    /// Sets the value of a key.
     Put {
         /// The key.
         key: Bytes,
-        /// Its value; may be empty.
+        /// The value, which may be empty.
         value: Bytes,
     },
-    /// The key has no value from now on.
+    /// Removes a key.
     Delete {
         /// The key.
         key: Bytes,
     },
-    /// No key in `start..end` has a value from now on.
+    /// Removes every key in `start..end`.
     DeleteRange {
-        /// The first key that goes.
+        /// The start of the range, inclusive.
         start: Bytes,
-        /// The first key after it that stays; never empty.
+        /// The end of the range, exclusive. It is never empty.
         end: Bytes,
     },
-    /// Every key of the table has its value from now on.
+    /// Sets every key in the table to its value there.
     Ingest(TableImage),
 }
 
@@ -44,7 +45,7 @@ impl Operation {
         }
     }
 
-    /// Bytes of its keys and value.
+    /// Returns the size of the operation's keys and value, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         let len = match self {
             Operation::Put { key, value } => key.len() + value.len(),
@@ -56,32 +57,33 @@ impl Operation {
     }
 }
 
-/// How a batch moves the applied index of an origin.
+/// A batch's change to the applied index of an origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppliedChange {
-    /// Everything of the origin up to this index is in this batch or an earlier one.
+    /// Advances the index. All of the origin's entries up to it are in this batch or an earlier
+    /// one.
     Advance(u64),
-    /// The origin is gone (its group was destroyed here); its index is no longer kept.
+    /// Removes the index, because the origin's group was destroyed on this store.
     Forget,
 }
 
-/// Operations and applied indexes that take effect in one step.
+/// Operations and applied index changes that take effect atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     operations: Vec<Operation>,
     applied: Vec<(OriginId, AppliedChange)>,
-    /// Bytes of all keys and values.
+    /// Total size of all keys and values, in bytes.
     bytes: u64,
 }
 
 impl WriteBatch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> WriteBatch {
         WriteBatch::default()
     }
 
-    /// Sets a key. The allocations behind key and value stay alive as long as the memtable, so
-    /// neither should be a small slice of something large.
+    /// Sets the value of a key. The memtable may keep the key's and the value's allocations alive,
+    /// so neither should be a small slice of a large buffer.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> &mut WriteBatch {
         let (key, value) = (key.into(), value.into());
         self.bytes += (key.len() + value.len()) as u64;
@@ -89,7 +91,7 @@ impl WriteBatch {
         self
     }
 
-    /// Removes a key; one that is not there is fine.
+    /// Removes a key. Removing a missing key is not an error.
     pub fn delete(&mut self, key: impl Into<Bytes>) -> &mut WriteBatch {
         let key = key.into();
         self.bytes += key.len() as u64;
@@ -97,8 +99,8 @@ impl WriteBatch {
         self
     }
 
-    /// Removes every key in `start..end`, at a cost that does not depend on how many there are.
-    /// Nothing happens when `start >= end`; there is no way to say "to the end of all keys".
+    /// Removes every key in `start..end`, at a cost independent of the number of keys. Does nothing
+    /// if `start >= end`, so the range cannot be unbounded.
     pub fn delete_range(
         &mut self,
         start: impl Into<Bytes>,
@@ -112,26 +114,27 @@ impl WriteBatch {
         self
     }
 
-    /// Sets all keys of a finished table, at a cost that does not depend on how many there are.
+    /// Adds all entries of a finished table, at a cost independent of the number of keys.
     pub fn ingest(&mut self, table: TableImage) -> &mut WriteBatch {
         self.bytes += table.bytes().len() as u64;
         self.operations.push(Operation::Ingest(table));
         self
     }
 
-    /// Advances the applied index of an origin. It must not be below the one reached.
+    /// Advances the applied index of an origin. `index` must not be below the current applied
+    /// index.
     pub fn applied(&mut self, origin: OriginId, index: u64) -> &mut WriteBatch {
         self.applied.push((origin, AppliedChange::Advance(index)));
         self
     }
 
-    /// Forgets the applied index of an origin that is destroyed with this batch.
+    /// Removes the applied index of an origin that this batch destroys.
     pub fn forget(&mut self, origin: OriginId) -> &mut WriteBatch {
         self.applied.push((origin, AppliedChange::Forget));
         self
     }
 
-    /// Adds everything of `other` behind what is here.
+    /// Appends the contents of `other` to this batch.
     pub fn append(&mut self, other: WriteBatch) {
         self.operations.extend(other.operations);
         self.applied.extend(other.applied);
@@ -145,36 +148,36 @@ impl WriteBatch {
         self.bytes = 0;
     }
 
-    /// Whether it changes nothing, no applied index either.
+    /// Returns whether the batch has no operations and no applied index changes.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty() && self.applied.is_empty()
     }
 
-    /// The number of operations.
+    /// Returns the number of operations.
     pub fn len(&self) -> usize {
         self.operations.len()
     }
 
-    /// Bytes of all keys and values in it.
+    /// Returns the total size of all keys and values, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The operations, oldest first.
+    /// Returns the operations, oldest first.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// The moves of applied indexes, oldest first.
+    /// Returns the applied index changes, oldest first.
     pub fn applied_changes(&self) -> &[(OriginId, AppliedChange)] {
         &self.applied
     }
 
-    /// Refuses what the format cannot hold. [`Lsm::write`](crate::Lsm::write) does so itself; a
-    /// caller with a log asks before the batch goes into the log.
+    /// Checks that all keys and values fit the file format. [`Lsm::write`](crate::Lsm::write)
+    /// checks this too, but a caller with a log should check before appending the batch to it.
     ///
     /// # Errors
-    /// `InvalidInput` for a key over 1 MiB or a value over 1 GiB.
+    /// Returns `InvalidInput` for a key over 1 MiB or a value over 1 GiB.
     pub fn validate(&self) -> Result<(), LsmError> {
         for operation in &self.operations {
             match operation {

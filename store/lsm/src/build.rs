@@ -1,9 +1,9 @@
-//! Turns a merge into tables: flushes and compactions.
+//! Writes the output of a merge to tables, for flushes and compactions.
 //!
-//! Of every key only the newest version goes on, and not even that when a newer range tombstone
-//! covers it, or when it is a delete, or something the compaction filter drops, and there is nothing
-//! below that it hides. Older versions are needed by nobody: whoever may still see them holds the
-//! memtables and tables they came from.
+//! Only the newest version of each key is written. That version is dropped too if a newer range
+//! tombstone covers it. A delete, or an entry that the compaction filter rejects, is dropped if it
+//! hides nothing in lower levels. Older versions are never needed, because any snapshot that can
+//! see them holds the memtables and tables they came from.
 
 use std::sync::Arc;
 
@@ -17,30 +17,31 @@ use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, table_path};
 use crate::{CompactionFilter, LsmError};
 
-/// Bytes between two reports of what was written.
+/// Bytes written between two progress reports.
 const REPORT_BYTES: u64 = 256 << 10;
 
-/// What the tables are to be.
+/// Parameters of the output tables.
 pub(crate) struct Output<'a> {
-    /// The level they are for.
+    /// The level of the output tables.
     pub(crate) level: usize,
     pub(crate) settings: TableSettings,
-    /// Size at which a table is cut, always between two keys.
+    /// Size at which a new table is started, in bytes. Tables are always split between two keys.
     pub(crate) bytes_max: u64,
-    /// Range tombstones that take effect on the entries.
+    /// The range tombstones to apply to the entries.
     pub(crate) covering: &'a Fragments,
-    /// Those of them that go on into the tables.
+    /// The range tombstones to write to the output tables.
     pub(crate) kept: &'a Fragments,
-    /// Asked about entries that hide nothing below.
+    /// The compaction filter. It can drop only entries that hide nothing in lower levels.
     pub(crate) filter: Option<&'a dyn CompactionFilter>,
-    /// The first key to go on; `None`: the first there is.
+    /// The inclusive lower bound of the keys to write, or `None` for no bound.
     pub(crate) start: Option<&'a [u8]>,
-    /// The first key that does not; `None`: all go on.
+    /// The exclusive upper bound of the keys to write, or `None` for no bound.
     pub(crate) end: Option<&'a [u8]>,
 }
 
-/// Tables in order of their keys, synced, with durable names. After an error none is left. `wrote`
-/// is called after every so many bytes of keys and values, with their number.
+/// Writes the merged entries to synced tables with durable directory entries, and returns them in
+/// key order. On error, the tables are removed. Calls `wrote` periodically with the bytes of keys
+/// and values written since the last call.
 pub(crate) fn build_tables(
     inner: &Arc<Inner>,
     merge: &mut Merge,
@@ -75,7 +76,7 @@ struct Builder<'a> {
     inner: &'a Arc<Inner>,
     output: &'a Output<'a>,
     open: Option<(u64, TableWriter)>,
-    /// The user key at which the last table was cut; at first where everything begins.
+    /// The user key at which the last table ended; initially the start of the output range.
     cut: Option<Vec<u8>>,
     /// Numbers of all files created.
     created: Vec<u64>,
@@ -150,7 +151,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// The open table, or a new one.
+    /// Takes the open table, or creates a new one.
     fn writer(&mut self) -> Result<(u64, TableWriter), LsmError> {
         if let Some(open) = self.open.take() {
             return Ok(open);

@@ -1,8 +1,9 @@
-//! The block cache: uncompressed, verified blocks and filters of all tables, bounded in bytes.
+//! The block cache, which holds uncompressed, verified blocks and filters of all tables up to a
+//! byte limit.
 //!
-//! Sharded and scan-resistant (the `quick_cache` crate: S3-FIFO-like with ghosts). The hasher is
-//! fixed, so that what is evicted, and with it what can be answered without I/O, is the same in
-//! every run of a simulation.
+//! It is sharded and scan-resistant (the `quick_cache` crate, similar to S3-FIFO with ghost
+//! entries). The hasher is fixed, so that every run of a simulation evicts the same blocks and
+//! serves the same lookups without I/O.
 
 use std::fmt;
 use std::hash::{BuildHasher, Hasher};
@@ -14,35 +15,35 @@ use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::table::{Block, Filter, OpenFiles};
 
-/// What a cache entry costs besides its bytes.
+/// Memory overhead of a cache entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 const SHARDS: usize = 16;
-/// Files of tables that are open at once unless [`BlockCache::with_files_max`] says otherwise.
+/// Default maximum number of open table files; see [`BlockCache::with_files_max`].
 const FILES_MAX: usize = 512;
 
-/// Which block: file number and offset.
+/// Identifies a block by file number and offset.
 pub(crate) type CacheKey = (u64, u64);
 
-/// A block of either sort.
+/// A cached block or filter.
 #[derive(Clone, Debug)]
 pub(crate) enum Cached {
-    /// Entries of data or of an index.
+    /// A data block or an index block.
     Block(Arc<Block>),
     /// A filter partition.
     Filter(Arc<Filter>),
 }
 
-/// See the module.
+/// The block cache, with its counters and the open table files.
 pub(crate) struct BlockCache {
     cache: Cache<CacheKey, Cached, Weigh, FixedState>,
     hits: AtomicU64,
     misses: AtomicU64,
     pub(crate) filters: FilterCounters,
-    /// Where what is not in the cache is read from.
+    /// The open files from which cache misses are read.
     pub(crate) files: OpenFiles,
 }
 
-/// How useful filters are, all tables together.
+/// Counters of filter effectiveness, across all tables.
 #[derive(Debug, Default)]
 pub(crate) struct FilterCounters {
     checks: AtomicU64,
@@ -51,7 +52,7 @@ pub(crate) struct FilterCounters {
 }
 
 impl FilterCounters {
-    /// A filter was asked; `passes`: it did not make the lookup unnecessary.
+    /// Counts a filter check. `passes` is true if the filter did not rule out the key.
     pub(crate) fn asked(&self, passes: bool) {
         self.checks.fetch_add(1, Ordering::Relaxed);
         if !passes {
@@ -59,7 +60,7 @@ impl FilterCounters {
         }
     }
 
-    /// It let a lookup pass that found nothing.
+    /// Counts a false positive.
     pub(crate) fn missed(&self) {
         self.misses.fetch_add(1, Ordering::Relaxed);
     }
@@ -103,7 +104,7 @@ impl BlockCache {
         }
     }
 
-    /// The same with another limit of open files.
+    /// Sets the maximum number of open table files.
     pub(crate) fn with_files_max(self, files_max: usize) -> BlockCache {
         BlockCache {
             files: OpenFiles::new(files_max),
@@ -152,7 +153,7 @@ impl Weighter<CacheKey, Cached> for Weigh {
     }
 }
 
-/// Builds the same hasher every time.
+/// A deterministic hasher builder.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FixedState;
 
@@ -164,7 +165,7 @@ impl BuildHasher for FixedState {
     }
 }
 
-/// Multiplies and mixes; made for a few integers.
+/// A multiply-and-mix hasher for keys of a few integers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FixedHasher(u64);
 

@@ -1,16 +1,16 @@
-//! Waiting for work instead of looking for it.
+//! Change notifications, which let workers wait for work instead of polling.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_sync::{Condvar, Mutex};
 
-/// Rises whenever a tree changed so that work may be due which was not before
-/// ([`Lsm::plan`](crate::Lsm::plan)), pressure may have changed beyond what fills the active
-/// memtable, or indexes may have become durable. Cheap to clone; all clones are the same count.
+/// A counter of changes to a tree. It increases whenever new work may be due
+/// ([`Lsm::plan`](crate::Lsm::plan)), indexes may have become durable, or pressure may have changed
+/// for a reason other than the active memtable's growth. Clones are cheap and share the counter.
 ///
-/// Who waits reads the count first, then looks for work, then waits for another count than it read:
-/// so nothing that happens in between is missed.
+/// To avoid missing a change, a worker reads the count, checks for work, and then waits for the
+/// count to differ from the value it read.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     shared: Arc<Shared>,
@@ -18,24 +18,24 @@ pub struct Changes {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// A leaf: nothing is locked while this is.
+    /// A leaf lock: no other lock is acquired while it is held.
     count: Mutex<u64>,
     risen: Condvar,
 }
 
 impl Changes {
-    /// How many there were. To be read before what they are about.
+    /// Returns the number of changes so far. Read it before checking for work.
     pub fn count(&self) -> u64 {
         *self.shared.count.lock()
     }
 
-    /// Adds one: everybody who waits looks again.
+    /// Increments the count and wakes all waiters.
     pub fn note(&self) {
         *self.shared.count.lock() += 1;
         self.shared.risen.notify_all();
     }
 
-    /// Waits until there were others than those `seen`, for `patience` at most; may return sooner.
+    /// Waits until the count differs from `seen`, for at most `patience`. May return early.
     pub fn wait(&self, seen: u64, patience: Duration) {
         let mut count = self.shared.count.lock();
         if *count == seen {

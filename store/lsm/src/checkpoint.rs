@@ -1,4 +1,4 @@
-//! A copy of the tree by hard links.
+//! Checkpoints: copies of the tree made with hard links.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +11,8 @@ use crate::tree::Inner;
 use crate::version::{FileMeta, ManifestState, Version, table_path, write_fresh};
 use crate::{Snapshot, key};
 
-/// Makes everything written so far durable, then copies the tree into `dir`, a new or empty
-/// directory on the same file system. CURRENT is written last: a crash in between leaves a
-/// directory that does not open.
+/// Flushes all writes, then copies the tree into `dir`, a new or empty directory on the same file
+/// system. CURRENT is written last, so a crash leaves a directory that cannot be opened.
 pub(crate) fn run(inner: &Arc<Inner>, dir: &Path) -> Result<(), LsmError> {
     prepare(inner, dir)?;
     inner.flush()?;
@@ -21,7 +20,7 @@ pub(crate) fn run(inner: &Arc<Inner>, dir: &Path) -> Result<(), LsmError> {
     finish(inner, dir, state, &version)
 }
 
-/// The same for the keys of a snapshot, without applied indexes.
+/// Copies the contents of a snapshot into `dir`, without applied indexes.
 pub(crate) fn of_snapshot(inner: &Inner, snapshot: &Snapshot, dir: &Path) -> Result<(), LsmError> {
     prepare(inner, dir)?;
     let (number, version) = (inner.new_file_number(), &snapshot.state.version);
@@ -38,7 +37,8 @@ pub(crate) fn of_snapshot(inner: &Inner, snapshot: &Snapshot, dir: &Path) -> Res
     finish(inner, dir, state, version)
 }
 
-/// Writes what a snapshot sees of its memtables into a table, if that is anything.
+/// Writes the memtable entries visible to a snapshot into a table. Returns `None` if there are
+/// none.
 fn write_memtables(
     inner: &Inner,
     snapshot: &Snapshot,

@@ -1,12 +1,12 @@
-//! Integers and byte strings as they stand in files, and a reader that survives any bytes.
+//! The file encoding of integers and byte strings, and a reader that is safe on arbitrary input.
 
 use bytes::Bytes;
 
-/// Why bytes are not what they should be. The caller knows the file and the offset.
+/// A decoding error. The caller adds the file and the offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
-/// LEB128, at most ten bytes.
+/// Appends an integer as LEB128, in at most ten bytes.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);
@@ -15,7 +15,7 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// A length and the bytes.
+/// Appends a length-prefixed byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }

@@ -1,4 +1,4 @@
-//! What can go wrong, sorted by what the caller can do about it.
+//! Errors of the tree, classified by how the caller should react.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,59 +6,61 @@ use std::sync::Arc;
 
 use tinykv_env::{ErrorClass, classify};
 
-/// An error of the tree. Cheap to clone, because a final one is handed to every later caller.
+/// An error of the tree. It is cheap to clone, because a fatal error is returned to every later
+/// caller.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LsmError {
-    /// The options contradict each other; nothing was opened or written.
+    /// The options are inconsistent. Nothing was opened or written.
     #[error("bad options: {reason}")]
     InvalidOptions {
         /// One sentence that names the option.
         reason: String,
     },
-    /// A batch or an ingest that must not be applied; nothing was written.
+    /// A batch or an ingest is invalid. Nothing was written.
     #[error("refused: {reason}")]
     InvalidInput {
-        /// One sentence that names the offending part.
+        /// One sentence that names the invalid part.
         reason: String,
     },
-    /// Another process (or another handle in this one) works in the directory.
+    /// The directory is locked by another process, or by another handle in this process.
     #[error("{dir}: in use")]
     InUse {
-        /// The directory asked for.
+        /// The locked directory.
         dir: PathBuf,
     },
     /// The file was written by a newer version of this program.
     #[error("{file}: format {found} is newer than {known}, the newest this program knows")]
     NewerFormat {
-        /// The file that says so.
+        /// The file with the newer format.
         file: PathBuf,
-        /// The version it names.
+        /// The file's format version.
         found: u32,
-        /// The newest version this program reads.
+        /// The newest format version that this build supports.
         known: u32,
     },
-    /// Bytes of a file are not what was written. The rest of the tree may still be readable.
+    /// A file's contents differ from what was written. The rest of the tree may still be readable.
     #[error("{file}: damaged at offset {offset}: {reason}")]
     Corruption {
         /// The damaged file.
         file: PathBuf,
-        /// Where the damaged structure begins, in bytes from the start of the file.
+        /// The offset of the damaged structure in the file, in bytes.
         offset: u64,
-        /// What does not hold.
+        /// A description of the damage.
         reason: String,
     },
-    /// Reading or writing failed and may succeed later (a full disk, for example). What was
-    /// attempted did not happen.
+    /// A read or write failed, for example because the disk is full. The operation had no effect
+    /// and may be retried.
     #[error("{source}")]
     Io {
-        /// The error of the environment; names the path.
+        /// The underlying error, which names the path.
         source: Arc<io::Error>,
     },
-    /// A sync failed, or the tree can no longer tell what is durable. Final: every later write
-    /// and job gets the same answer, nothing is retried, the process should stop (D4).
-    #[error("final: {source}")]
+    /// A sync failed, or the tree cannot determine which data is durable. This is fatal: every
+    /// later write and job returns the same error, nothing is retried, and the process should stop
+    /// (D4).
+    #[error("fatal: {source}")]
     Final {
-        /// The first error that made it so.
+        /// The original error.
         source: Arc<io::Error>,
     },
     /// The tree was closed.
@@ -67,13 +69,13 @@ pub enum LsmError {
 }
 
 impl LsmError {
-    /// Whether no later call can succeed.
+    /// Returns whether the error is permanent, so that no later call can succeed.
     pub fn is_final(&self) -> bool {
         matches!(self, LsmError::Final { .. } | LsmError::Closed)
     }
 
-    /// Whether the disk is full: nothing was changed, and the same call succeeds once there is
-    /// room (D8).
+    /// Returns whether the disk is full. If so, nothing was changed, and the same call succeeds
+    /// once there is space (D8).
     pub fn is_disk_full(&self) -> bool {
         matches!(self, LsmError::Io { source } if classify(source) == ErrorClass::NoSpace)
     }
@@ -92,8 +94,8 @@ impl LsmError {
         }
     }
 
-    /// An error of a sync. Final if it was tried and failed; without a descriptor for it, or space,
-    /// nothing was promised.
+    /// Converts the error of a sync. It is fatal if the sync was attempted and failed. A lack of
+    /// descriptors or space is not fatal, because nothing was acknowledged.
     pub(crate) fn from_sync(source: io::Error) -> LsmError {
         let source = Arc::new(source);
         match classify(&source) {

@@ -1,10 +1,11 @@
-//! How much a range of keys holds, and where about its middle is.
+//! Estimates the size and the midpoint of a key range.
 //!
-//! Neither reads data blocks. The size of a part of a table is told by the offsets in its index.
-//! The middle is found from *stretches*: a stretch is so many bytes of keys behind one key, up to
-//! and with another. A table is one stretch, or its index partitions are, or their data blocks;
-//! it is cut finer only where a stretch holds more than a 64th of everything. So at most 63
-//! tables are opened and 63 index blocks read, however large the range is.
+//! Neither estimate reads data blocks. The size of a part of a table is derived from the offsets in
+//! its index. The midpoint is computed from *stretches*: a stretch is a key range, with an
+//! exclusive start and an inclusive end, together with its size in bytes. A stretch is a whole
+//! table, an index partition or a data block, and is subdivided only if it holds more than 1/64 of
+//! the total. So at most 63 tables are opened and 63 index blocks are read, however large the range
+//! is.
 
 use std::sync::Arc;
 
@@ -16,19 +17,20 @@ use crate::snapshot::SuperVersion;
 use crate::table::{Stretch, Table};
 use crate::version::{TableFile, Version};
 
-/// A stretch that holds more than this part of all bytes is cut finer.
+/// A stretch is subdivided if it holds more than `1 / FINENESS` of all bytes.
 const FINENESS: u64 = 64;
 
-/// What tables hold of a range of keys, about.
+/// The approximate amount of table data in a key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Bytes on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Entries: each version of a key, and each removal of one.
+    /// The number of entries, counting every version and every delete of a key.
     pub entries: u64,
 }
 
-/// About how many bytes of the table hold `start..end`; an empty `end` is none.
+/// Returns the approximate size of `start..end` in the table, in bytes. An empty `end` means no
+/// upper bound.
 pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {
     let range = &file.meta().range;
     if is_outside(range, start, end) {
@@ -123,8 +125,8 @@ pub(crate) fn middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<B
     cuts.middle()
 }
 
-/// Keys that cut what the stretches hold into so many parts of about the same size, rising; fewer
-/// if there are not so many places.
+/// Returns ascending keys that split the stretches into `parts` parts of about equal size. Returns
+/// fewer keys if there are not enough boundaries.
 pub(crate) fn divide(mut stretches: Vec<Stretch>, parts: usize) -> Vec<Bytes> {
     let total: u64 = stretches.iter().map(|stretch| stretch.bytes).sum();
     stretches.sort_by(|a, b| a.last.cmp(&b.last));
@@ -140,16 +142,16 @@ pub(crate) fn divide(mut stretches: Vec<Stretch>, parts: usize) -> Vec<Bytes> {
     cuts
 }
 
-/// Where a range may be cut, and how much would lie before each place.
+/// Candidate split keys of a range, with the amount of data before each.
 struct Cuts<'a> {
     start: &'a [u8],
-    /// Empty: none.
+    /// The end of the range; empty for no upper bound.
     end: &'a [u8],
-    /// Bytes of everything added, as far as it lies inside.
+    /// Total size of the added stretches that is inside the range, in bytes.
     bytes: u64,
-    /// The first key there is, as far as anybody knows.
+    /// The smallest start key of the added stretches.
     first: Option<Bytes>,
-    /// Keys strictly inside, each with the bytes that end at it.
+    /// Keys strictly inside the range, each with the size of the stretch that ends at it.
     places: Vec<(Bytes, u64)>,
 }
 
@@ -177,7 +179,8 @@ impl<'a> Cuts<'a> {
             return;
         }
         let behind = self.ends_by(&stretch.last);
-        // Nobody knows how much of it is inside; half of it is wrong by half at most.
+        // The part inside the range is unknown, so count half, which minimises the worst-case
+        // error.
         let bytes = if stretch.after.as_ref() < self.start || behind {
             stretch.bytes / 2
         } else {
@@ -196,8 +199,8 @@ impl<'a> Cuts<'a> {
         }
     }
 
-    /// The place with most nearly half of the bytes before it; none if all places have everything
-    /// on one side.
+    /// Returns the candidate with closest to half of the bytes before it, or `None` if no candidate
+    /// has data on both sides.
     fn middle(mut self) -> Option<Bytes> {
         self.places.sort();
         let half = self.bytes / 2;

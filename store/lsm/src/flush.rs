@@ -1,10 +1,12 @@
-//! Writes closed memtables to a table of level 0.
+//! Flushes immutable memtables to a level 0 table.
 //!
-//! An attached table becomes a file of its own, in the deepest level above all older keys of its range. It is merged
-//! like other writes if it is small, if the memtables hold more of its range, or if no level has room there.
+//! An attached table is written as a separate file, in the deepest level above all older keys in
+//! its range. It is instead merged with the other writes if it is small, if the memtables hold
+//! other data in its range, or if no level has a gap for it.
 //!
-//! Keys that were read from the memtables stay in memory: their blocks are in the cache before the table takes over.
-//! Otherwise each flush would send the readers of hot keys to the disk, once for each block.
+//! Keys that were read from the memtables stay in memory, because their blocks are loaded into the
+//! cache before the table is installed. Otherwise every flush would cost the readers of hot keys
+//! one disk read per block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,10 +32,10 @@ use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, VersionEdit, any_touches};
 
-/// A flush fills at most one part in so many of the cache.
+/// A flush fills at most `1 / WARMED_SHARE` of the cache.
 const WARMED_SHARE: u64 = 4;
 
-/// The moves of applied indexes in these memtables (oldest first) taken together.
+/// Returns the combined applied index changes of `memtables`, which are ordered oldest first.
 pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId, AppliedChange> {
     let mut applied = BTreeMap::new();
     for memtable in memtables {
@@ -42,8 +44,8 @@ pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId,
     applied
 }
 
-/// Flushes the memtables, which are the oldest there are, oldest first, into one table. Tables that
-/// their range deletes cover whole leave with the same edit.
+/// Flushes `memtables` into one table. They must be the tree's oldest memtables, ordered oldest
+/// first. The same edit removes the tables that their range tombstones cover completely.
 pub(crate) fn run(
     inner: &Arc<Inner>,
     memtables: &[Arc<Memtable>],
@@ -92,7 +94,8 @@ pub(crate) fn run(
     };
     let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
     if let Some((_, table)) = added.first() {
-        // The flush does not need these blocks. A lookup that needs one reports its error.
+        // Ignore errors: the flush does not need these blocks, and a lookup that needs one reports
+        // the error.
         let _stays_cold = warm_up(&inner.options, memtables, table);
     }
     if !whole.is_empty() {
@@ -130,7 +133,7 @@ pub(crate) fn run(
     Ok(report)
 }
 
-/// Reads the blocks of the keys that lookups have found in the memtables into the cache.
+/// Loads into the cache the blocks of keys that lookups have found in the memtables.
 fn warm_up(
     options: &LsmOptions,
     memtables: &[Arc<Memtable>],
@@ -159,9 +162,11 @@ fn warm_up(
     Ok(())
 }
 
-/// The deepest sorted level for a new table of this range; compactions keep away from there.
+/// Finds the deepest sorted level for a new table with this range, and claims the range there to
+/// exclude compactions.
 fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClaim)> {
-    // Keys only move down, so this stays true without the lock. A table that cannot be read may hold any key.
+    // Keys only move down, so the result stays valid without the lock. An unreadable table may hold
+    // any key.
     let is_above = |(_, files): &(usize, &[Arc<TableFile>])| {
         any_touches(*files, range).is_ok_and(|touches| !touches)
     };
@@ -182,7 +187,8 @@ fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClai
     Some((level, jobs.claim(inner, busy)))
 }
 
-/// Writes and syncs the file of a table. It is in `added` as soon as it exists.
+/// Writes and syncs an attached table's file. The file is pushed to `added` as soon as it is
+/// created.
 fn write_whole(
     inner: &Inner,
     level: usize,

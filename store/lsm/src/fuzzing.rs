@@ -1,10 +1,9 @@
-//! What decodes bytes from files, for the fuzzer in `store/fuzz` and for the ordinary tests, which
-//! replay what the fuzzer kept.
+//! Fuzz targets for the file decoders. The fuzzer in `store/fuzz` runs them, and the ordinary tests
+//! replay its corpus.
 //!
-//! A checksum stands before each of these decoders, so what reaches them by chance is nothing; what
-//! somebody means to reach them is what they must stand: no panic, no endless loop, and no memory
-//! beyond a few times the bytes themselves. Checksums are made to hold, for they would keep the
-//! fuzzer out.
+//! Each decoder is protected by a checksum, so random damage does not reach it, but crafted input
+//! can. On any input, a decoder must not panic, loop forever, or allocate more than a few times the
+//! input size. The targets fix up checksums, which would otherwise reject nearly all input.
 
 #[path = "../../fuzz/target.rs"]
 mod target;
@@ -25,7 +24,7 @@ use crate::version::{
 
 pub use target::Target;
 
-/// All of this crate.
+/// All fuzz targets of this crate.
 pub const TARGETS: [Target; 7] = [
     Target {
         name: "block",
@@ -83,7 +82,7 @@ fn tombstones_seed() -> Vec<u8> {
     fragments.encode()
 }
 
-/// A MANIFEST whose frames verify: edits one after the other, each with its length before it.
+/// Decodes `data` as a sequence of length-prefixed edits, as in a MANIFEST with valid frames.
 fn manifest(data: &[u8]) {
     let mut state = ManifestState::default();
     let mut reader = Reader::new(data);
@@ -100,7 +99,7 @@ fn manifest(data: &[u8]) {
     check_levels(&state);
 }
 
-/// A version of these tables has disjoint levels, or there is none.
+/// Checks that these tables are either rejected or form a version with disjoint sorted levels.
 fn check_levels(state: &ManifestState) {
     static NOWHERE: OnceLock<Arc<FileContext>> = OnceLock::new();
     let context = NOWHERE.get_or_init(|| {

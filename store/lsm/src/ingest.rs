@@ -1,9 +1,10 @@
-//! Takes finished tables in and drops ranges, in one version edit.
+//! Ingests finished tables and drops key ranges, in one version edit.
 //!
-//! Tables get one sequence for all their entries, and dropped ranges the one before it. Tables that
-//! lie inside a dropped range leave with the edit; where others reach into it, a table of range
-//! tombstones hides what they hold. Everything is keyed by sequence, so a table may be placed as
-//! deep as nothing older lies in its range, even below those tombstones.
+//! All ingested entries get one sequence number, and the dropped ranges get the preceding one. The
+//! edit removes tables that are entirely inside a dropped range. Tables that partly overlap one are
+//! masked by a table of range tombstones. Visibility depends only on sequence numbers, so an
+//! ingested table may be placed in any level with no older overlapping data above it, even below
+//! those tombstones.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,37 +22,39 @@ use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, Version, VersionEdit, table_path};
 
-/// Ranges to drop and tables to take in, as one step.
+/// Key ranges to drop and tables to ingest, atomically.
 #[derive(Clone, Debug, Default)]
 pub struct Ingest {
-    /// Ranges `start..end` of which nothing older stays; ends are never empty.
+    /// Ranges `start..end` in which all older data is removed. An end is never empty.
     pub drop: Vec<(Bytes, Bytes)>,
-    /// Tables made by [`SstWriter`](crate::SstWriter), disjoint, on the same file system. They get
-    /// a second name in the tree; the caller removes the first one when it likes.
+    /// Disjoint tables written by [`SstWriter`](crate::SstWriter), on the same file system as the
+    /// tree. They are hard-linked into the tree, and the caller may remove the originals
+    /// afterwards.
     pub files: Vec<PathBuf>,
-    /// The applied index that holds with the step.
+    /// The applied index to set in the same step.
     pub applied: Option<(OriginId, u64)>,
 }
 
-/// Where things go.
+/// The planned changes of an ingest to the levels.
 struct Placement {
-    /// Tables that leave.
+    /// The tables to remove.
     removed: BTreeSet<u64>,
-    /// Dropped ranges into which tables that stay reach.
+    /// The dropped ranges that overlap remaining tables, and so need range tombstones.
     masked: Vec<KeyRange>,
-    /// The level of each table taken in.
+    /// The level of each ingested table.
     levels: Vec<usize>,
     _claims: Vec<RangeClaim>,
 }
 
-/// Keeps merges within level 0 from passing the tables of an ingest before they are there.
+/// A guard that stops merges within level 0 from overtaking an ingest's tables before they are
+/// installed.
 struct Pending<'a> {
     inner: &'a Inner,
     from: u64,
 }
 
 impl Pending<'_> {
-    /// To be called before the ingest's sequences are reserved.
+    /// Registers an ingest. Must be called before its sequence numbers are reserved.
     fn new(inner: &Inner) -> Pending<'_> {
         let mut jobs = inner.jobs.lock();
         let state = inner.state();
@@ -71,7 +74,7 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// See the module. The caller writes nothing into the ranges while this runs.
+/// Runs an ingest. The caller must not write to its ranges concurrently.
 pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
     inner.check()?;
     inner.settle()?;
@@ -165,7 +168,7 @@ fn range_of(table: &Table) -> KeyRange {
     FileMeta::from_parts(0, 0, 0, table.properties()).range
 }
 
-/// Flushes every memtable that holds something of the ranges or of the origin, and all before it.
+/// Flushes the memtables if any of them overlaps the ranges or changes the origin's applied index.
 fn flush_overlapping(
     inner: &Arc<Inner>,
     ranges: &[KeyRange],
@@ -180,7 +183,8 @@ fn flush_overlapping(
                 .iter()
                 .any(|it| ranges.iter().any(|r| r.overlaps(it.range())))
     });
-    // Ingested tables are not merged with each other while a memtable is older than they are.
+    // Also flush if ingested tables are piling up: they cannot be merged with each other while an
+    // older memtable exists.
     let (tables, from) = (state.version.level(0).iter(), state.unflushed_from());
     let ahead = tables
         .filter(|file| file.meta().largest_sequence >= from)
@@ -193,7 +197,8 @@ fn flush_overlapping(
     }
 }
 
-/// Decides where everything goes and keeps compactions away from there.
+/// Chooses the tables to remove and the levels of the new ones, and claims the ranges to exclude
+/// compactions.
 fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Placement {
     let mut jobs = inner.jobs.lock();
     let version = inner.state().version.clone();
@@ -247,7 +252,7 @@ fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Place
     }
 }
 
-/// The deepest level such that neither it nor any above holds a table in the range.
+/// Returns the deepest level such that no table in it or above it overlaps the range.
 fn deepest_free(version: &Version, range: &KeyRange, stays: &impl Fn(&TableFile) -> bool) -> usize {
     let occupied = |level: usize| {
         let mut files = version.level(level).iter();

@@ -1,4 +1,4 @@
-//! Background work as values: planned here, run by whatever thread likes.
+//! Background jobs as values, planned here and run by any thread.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -15,23 +15,23 @@ use crate::space;
 use crate::tree::Inner;
 use crate::version::{TableFile, Version};
 
-/// What a job does.
+/// The kind of a background job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobKind {
-    /// Writes closed memtables to a table.
+    /// Writes immutable memtables to a table.
     Flush,
     /// Merges tables of one level into another.
     Compaction {
-        /// The level the work begins at.
+        /// The source level.
         from: usize,
-        /// The level its tables go to.
+        /// The output level.
         to: usize,
     },
-    /// Removes files that no version names any more.
+    /// Removes files that no version references.
     Purge,
 }
 
-/// What a job did.
+/// The I/O performed by a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobReport {
     /// Bytes read from tables.
@@ -47,7 +47,7 @@ impl JobReport {
     }
 }
 
-/// A piece of background work, claimed: nobody else gets it. Dropping it unrun gives it back.
+/// An exclusively claimed background job. Dropping it without running it releases the claim.
 #[derive(Debug)]
 pub struct Job {
     inner: Arc<Inner>,
@@ -57,30 +57,30 @@ pub struct Job {
 #[derive(Debug)]
 enum Work {
     Flush {
-        /// Oldest first.
+        /// The memtables to flush, oldest first.
         memtables: Vec<Arc<Memtable>>,
         _claim: FlushClaim,
     },
     Compaction {
         compaction: Arc<Compaction>,
-        /// For who joins in on a compaction that somebody else has begun.
+        /// Set when joining a compaction that another thread started.
         _seat: Option<Seat>,
     },
     Purge,
 }
 
-/// What is being worked on.
+/// The jobs in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
-    /// For each ingest under way a sequence that is not above its own.
+    /// A lower bound on the sequence numbers of each ingest in progress.
     pub(crate) ingests: Vec<u64>,
-    /// Whether a flush is claimed; there is one at a time, for they happen in order.
+    /// Whether a flush is claimed. Only one runs at a time, because memtables are flushed in order.
     pub(crate) flushing: bool,
-    /// Compactions and ingests, by claim.
+    /// The claims of compactions and ingests, by claim number.
     pub(crate) busy: BTreeMap<u64, Busy>,
-    /// Compactions that others may join, and some that are over.
+    /// Compactions that other threads may join. Some may have finished.
     shared: Vec<Weak<Compaction>>,
-    /// Threads that joined one, or are about to.
+    /// The number of threads that have joined a compaction or are about to.
     seats: usize,
     next_claim: u64,
 }
@@ -90,7 +90,7 @@ impl Jobs {
         self.busy.values().collect()
     }
 
-    /// Compactions and parts of compactions under way.
+    /// Returns the number of compactions and joined parts in progress.
     pub(crate) fn compactions(&self) -> usize {
         self.busy.len() + self.seats
     }
@@ -105,7 +105,7 @@ impl Jobs {
     }
 }
 
-/// The right to flush; given back when dropped.
+/// The exclusive right to flush, released on drop.
 #[derive(Debug)]
 struct FlushClaim {
     inner: Arc<Inner>,
@@ -119,7 +119,7 @@ impl Drop for FlushClaim {
     }
 }
 
-/// The right to change a range of some levels; given back when dropped.
+/// The exclusive right to change a key range in some levels, released on drop.
 #[derive(Debug)]
 pub(crate) struct RangeClaim {
     inner: Arc<Inner>,
@@ -134,7 +134,7 @@ impl Drop for RangeClaim {
     }
 }
 
-/// The right to work on a compaction besides the one who claimed it; given back when dropped.
+/// The right to join a compaction that another thread claimed, released on drop.
 #[derive(Debug)]
 struct Seat {
     inner: Arc<Inner>,
@@ -147,7 +147,7 @@ impl Drop for Seat {
     }
 }
 
-/// The flush of everything closed, unless somebody flushes.
+/// Plans a flush of all immutable memtables, unless a flush is in progress.
 pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
     let mut jobs = inner.jobs.lock();
     let state = inner.state();
@@ -170,10 +170,12 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// A part of a compaction that runs or the most urgent other one, unless enough of them run.
+/// Plans a part of a running compaction, or else the most urgent new one. Returns `None` at the
+/// concurrency limit.
 pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     if inner.space.next_check().is_some() {
-        // What did not fit may write less than it reads.
+        // A compaction that did not fit on the disk may write less than it reads, so refine the
+        // estimates.
         reclaim::mark_covered(&inner.state().version);
     }
     let room = space::room(inner);
@@ -181,7 +183,8 @@ pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     if jobs.compactions() >= inner.options.compactions_max {
         return None;
     }
-    // Let go of after the lock: whoever is the last to let go of one gives its claim back.
+    // Drop these after the lock, because dropping the last reference to a compaction releases its
+    // claim.
     let shared: Vec<Arc<Compaction>> = jobs.shared.iter().filter_map(Weak::upgrade).collect();
     let (compaction, seat) = match join(inner, &mut jobs, &shared) {
         Some((compaction, seat)) => (Some(compaction), Some(seat)),
@@ -200,7 +203,7 @@ pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// Part in a compaction that has more parts left than threads on their way to it.
+/// Joins a compaction that has more unclaimed parts than there are joining threads.
 fn join(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
@@ -215,7 +218,7 @@ fn join(
     Some((compaction.clone(), seat))
 }
 
-/// A merge of small tables, however many compactions run.
+/// Plans a merge of small tables, ignoring the concurrency limit.
 pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     let room = space::room(inner);
     let mut jobs = inner.jobs.lock();
@@ -238,7 +241,7 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// What is due, or else what a sweep or the compaction filter wants.
+/// Picks a due compaction, or else one requested by a sweep or a compaction filter pass.
 fn pick_any(
     inner: &Inner,
     version: &Version,
@@ -268,7 +271,7 @@ fn pick_any(
     choice
 }
 
-/// Claims what is picked.
+/// Picks a compaction with `pick` and claims it.
 fn begin(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
@@ -292,7 +295,7 @@ fn begin(
     Some(compaction)
 }
 
-/// The removal of files nobody names.
+/// Plans the removal of unreferenced files.
 pub(crate) fn plan_purge(inner: &Arc<Inner>) -> Option<Job> {
     (!inner.context.obsolete_files.is_empty()).then(|| Job {
         inner: inner.clone(),
@@ -301,7 +304,7 @@ pub(crate) fn plan_purge(inner: &Arc<Inner>) -> Option<Job> {
 }
 
 impl Job {
-    /// What it will do.
+    /// Returns the kind of the job.
     pub fn kind(&self) -> JobKind {
         match &self.work {
             Work::Flush { .. } => JobKind::Flush,
@@ -313,8 +316,8 @@ impl Job {
         }
     }
 
-    /// The applied indexes a flush will make durable; empty for other jobs. The caller's log must
-    /// be durable up to them before the job runs.
+    /// Returns the applied indexes that a flush will make durable, or an empty map for other jobs.
+    /// The caller's log must be durable up to them before the job runs.
     pub fn flushes(&self) -> BTreeMap<OriginId, u64> {
         let Work::Flush { memtables, .. } = &self.work else {
             return BTreeMap::new();
@@ -327,21 +330,22 @@ impl Job {
         advances.collect()
     }
 
-    /// As [`Job::run`], but it says again and again how long to pause, so that it writes
-    /// no faster than it has to (`compaction_bytes_per_second_min` of the options). Pauses are a
-    /// second at most, and zero where there is no limit; nothing is locked meanwhile, so whoever has
-    /// one thread for everything runs the flush that has become due.
+    /// Like [`Job::run`], but calls `pause` periodically with the time to pause, so that the job
+    /// writes no faster than necessary (see `compaction_bytes_per_second_min` in the options).
+    ///
+    /// A pause is at most one second, and zero if there is no limit. No lock is held during a
+    /// pause, so a single-threaded caller can use it to run a flush that has become due.
     ///
     /// # Errors
-    /// As [`Job::run`].
+    /// Same as [`Job::run`].
     pub fn run_paced(self, mut pause: impl FnMut(Duration)) -> Result<JobReport, LsmError> {
         self.run_with(&mut pause)
     }
 
-    /// Does it, then removes files that no version names any more.
+    /// Runs the job, then removes files that no version references.
     ///
     /// # Errors
-    /// After one that is not final nothing has changed and the work is due again.
+    /// After a non-fatal error, nothing has changed and the work is due again.
     pub fn run(self) -> Result<JobReport, LsmError> {
         self.run_with(&mut |_| ())
     }
@@ -362,15 +366,15 @@ impl Job {
                     let now = inner.context.env.now();
                     inner.space.on_refused(bytes, available, now);
                 }
-                // Unless others work on it the inputs are held by nobody now, so the purge below
-                // finds them.
+                // Unless other threads are still working on the compaction, this releases its
+                // inputs for the purge below.
                 drop(compaction);
                 done
             }
             Work::Purge => return inner.purge().map(|()| JobReport::default()),
         };
         let report = inner.note(done)?;
-        // What could not be removed stays due; a purge job will say why.
+        // Files that cannot be removed stay queued, and a purge job will report the error.
         let _ = inner.purge();
         Ok(report)
     }

@@ -1,29 +1,29 @@
-//! Internal keys: user key, sequence, kind.
+//! Internal keys, which consist of a user key, a sequence number and a kind.
 //!
-//! An internal key is the user key followed by eight bytes, the *trailer*: the inverted, big-endian
-//! form of `sequence << 8 | kind`. Two internal keys are ordered by user key ascending, then by
-//! trailer ascending, which is sequence descending: of all versions of a key the newest comes
-//! first. The whole is *not* ordered like a byte string (one user key may be a prefix of another),
-//! so everything that orders internal keys goes through [`compare`].
+//! An internal key is the user key followed by an eight-byte *trailer*: the inverted, big-endian
+//! form of `sequence << 8 | kind`. Internal keys are ordered by ascending user key, then by
+//! ascending trailer, so the newest version of a key comes first. This is *not* plain byte order,
+//! because one user key may be a prefix of another. Always order internal keys with [`compare`].
 
 use std::cmp::Ordering;
 
 use crate::LsmError;
 
-/// The place of a change in the order of all changes of a tree. Starts at 1, never goes back.
+/// A sequence number: the position of a change in the order of all changes to a tree. Sequence
+/// numbers start at 1 and never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(pub u64);
 
 /// The largest sequence a trailer can hold.
 pub(crate) const SEQUENCE_MAX: u64 = (1 << 56) - 1;
-/// The longest user key.
+/// Maximum length of a user key, in bytes.
 const KEY_BYTES_MAX: usize = 1 << 20;
-/// The longest value.
+/// Maximum length of a value, in bytes.
 const VALUE_BYTES_MAX: usize = 1 << 30;
-/// Bytes that an internal key is longer than its user key.
+/// Length of an internal key's trailer, in bytes.
 pub(crate) const TRAILER_BYTES: usize = 8;
 
-/// Refuses what the format cannot hold.
+/// Checks that a key and a value of these lengths fit the file format.
 pub(crate) fn check_lengths(key: usize, value: usize) -> Result<(), LsmError> {
     if key > KEY_BYTES_MAX {
         let reason = format!("a key of {key} bytes is longer than {KEY_BYTES_MAX}");
@@ -36,12 +36,12 @@ pub(crate) fn check_lengths(key: usize, value: usize) -> Result<(), LsmError> {
     Ok(())
 }
 
-/// What a version of a key says.
+/// The kind of a version of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The key has no value.
+    /// The key is deleted.
     Delete = 0,
-    /// The key has the value that stands beside.
+    /// The key has the value stored in the entry.
     Put = 1,
 }
 
@@ -61,14 +61,15 @@ pub(crate) fn encode_into(out: &mut Vec<u8>, user: &[u8], sequence: u64, kind: K
     out.extend_from_slice(&trailer(sequence, kind));
 }
 
-/// The internal key in an allocation of its own.
+/// Returns the internal key in a new allocation.
 pub(crate) fn encode(user: &[u8], sequence: u64, kind: Kind) -> Vec<u8> {
     let mut out = Vec::with_capacity(user.len() + TRAILER_BYTES);
     encode_into(&mut out, user, sequence, kind);
     out
 }
 
-/// The internal key at or after which every version of `user` that `sequence` may see stands.
+/// Returns the seek key for `user` at `sequence`. All versions visible at `sequence` sort at or
+/// after it.
 pub(crate) fn encode_seek(user: &[u8], sequence: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(user.len() + TRAILER_BYTES);
     out.extend_from_slice(user);
@@ -85,23 +86,23 @@ fn seek_trailer(sequence: u64) -> [u8; TRAILER_BYTES] {
     (!(sequence << 8 | 0xff)).to_be_bytes()
 }
 
-/// The user key inside an internal key.
+/// Returns the user key of an internal key.
 pub(crate) fn user(internal: &[u8]) -> &[u8] {
     &internal[..internal.len().saturating_sub(TRAILER_BYTES)]
 }
 
-/// Sequence and kind byte of an internal key; `None` when it is too short to be one.
+/// Returns the sequence number and kind byte of an internal key, or `None` if the key is too short.
 pub(crate) fn split_trailer(internal: &[u8]) -> Option<(u64, u8)> {
     let packed = !u64::from_be_bytes(*internal.last_chunk::<TRAILER_BYTES>()?);
     Some((packed >> 8, (packed & 0xff) as u8))
 }
 
-/// The sequence of an internal key; 0 when it is too short to be one.
+/// Returns the sequence number of an internal key, or 0 if the key is too short.
 pub(crate) fn sequence(internal: &[u8]) -> u64 {
     split_trailer(internal).map_or(0, |(sequence, _)| sequence)
 }
 
-/// The order of internal keys.
+/// Compares two internal keys.
 #[inline]
 pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let (user_a, trailer_a) = a.split_at(a.len().saturating_sub(TRAILER_BYTES));
@@ -109,7 +110,8 @@ pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     compare_users(user_a, user_b).then_with(|| compare_users(trailer_a, trailer_b))
 }
 
-/// The order of byte strings. Most keys differ within a few words, for which a call of `memcmp` costs more.
+/// Compares two byte strings word by word. Most keys differ within a few words, where calling
+/// `memcmp` costs more.
 #[inline]
 pub(crate) fn compare_users(a: &[u8], b: &[u8]) -> Ordering {
     let Some(last) = a.len().min(b.len()).checked_sub(8) else {

@@ -1,32 +1,33 @@
-//! The LSM tree: everything a store knows, ordered, on disk, without a log of its own.
+//! The LSM tree, which holds all of a store's data on disk in key order.
 //!
-//! Writes go to a memtable; full memtables are flushed to sorted tables (SSTs) in order; tables are
-//! merged level by level. There is **no write-ahead log here**: the caller's log (`tinykv-wal`)
-//! replays whatever had not been flushed, starting for every origin (Raft group) behind the
-//! applied index that [`Lsm::flushed`] names.
+//! Writes go to a memtable. Full memtables are flushed in order to sorted tables (SSTs), and tables
+//! are compacted level by level. The tree has **no write-ahead log**. The caller replays unflushed
+//! writes from its own log (`tinykv-wal`), starting for each origin (Raft group) after the applied
+//! index that [`Lsm::flushed`] returns.
 //!
 //! # Invariants
 //!
-//! * A [`WriteBatch`] is in one memtable, together with the applied indexes it advances, and
-//!   memtables are flushed in order: what is durable is a prefix of the order of writes, for all
-//!   origins at once (invariants 1 and 2 of `tinykv-wal`).
+//! * A [`WriteBatch`] goes into one memtable together with the applied indexes that it advances,
+//!   and memtables are flushed in order. The durable state is therefore a prefix of all writes,
+//!   across all origins (invariants 1 and 2 of `tinykv-wal`).
 //! * [`Lsm::flushed`] advances only when the version edit that carries it is synced (invariant 3).
-//! * A flush may run only when the caller's log is durable past everything in it: the caller hands
-//!   [`Lsm::write`] only what its log has synced, and may check [`Job::flushes`] (invariant 6).
-//! * [`Lsm::ingest`] flushes every memtable that overlaps its ranges first and returns when the
-//!   edit that drops and adds is durable (invariant 8).
-//! * A snapshot keeps the memtables and tables it was taken from; they are never changed, so a
-//!   compaction may always drop all versions of a key but the newest.
-//! * A file goes when the last version that names it goes, and by no other way.
+//! * A flush may run only when the caller's log is durable past everything in it. The caller passes
+//!   [`Lsm::write`] only entries that its log has synced, and may check [`Job::flushes`] (invariant
+//!   6).
+//! * [`Lsm::ingest`] first flushes every memtable that overlaps its ranges, and returns when the
+//!   edit that drops ranges and adds tables is durable (invariant 8).
+//! * A snapshot retains the memtables and tables that it was taken from. Their contents never
+//!   change, so a compaction may always drop all but the newest version of a key.
+//! * A file is deleted only when the last version that references it is dropped.
 //! * Every block read is verified against its checksum, which covers the file's salt and the
-//!   block's place.
+//!   block's offset.
 //!
 //! # Threads
 //!
-//! There are none here. [`Lsm::plan`] hands out [`Job`]s, which any thread runs: a flush, compactions
-//! of disjoint inputs, and parts of a large compaction that several threads share. Nothing sleeps
-//! here either: [`Job::run_paced`] says how long to pause, so that jobs write no faster than
-//! what waits for them asks. Whoever runs jobs waits for the next one at [`Lsm::changes`].
+//! This crate starts no threads. [`Lsm::plan`] returns [`Job`]s that any thread can run: a flush,
+//! compactions of disjoint inputs, and parts of a large compaction that several threads share. It
+//! never sleeps either: [`Job::run_paced`] reports how long to pause, so that jobs write no faster
+//! than the backlog requires. Workers wait for the next job with [`Lsm::changes`].
 
 mod batch;
 mod error;

@@ -1,8 +1,9 @@
-//! The memtable: a skip list of internal keys, the range tombstones, attached tables, and the
-//! applied indexes of everything in it.
+//! The memtable: a skip list of internal keys, range tombstones, attached tables, and the applied
+//! indexes that they correspond to.
 //!
-//! One writer at a time (the tree's write lock), any number of readers without a lock. A reader
-//! sees what its sequence lets it see, so entries that arrive later do not disturb it.
+//! It has one writer at a time, serialised by the tree's write lock, and any number of lock-free
+//! readers. A reader sees only entries up to its sequence number, so later inserts do not affect
+//! it.
 
 mod stretches;
 
@@ -25,54 +26,57 @@ use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 
-/// What a range tombstone costs besides its bytes, about.
+/// Approximate memory overhead of a range tombstone, in bytes.
 const RANGE_OVERHEAD_BYTES: u64 = 128;
-/// Range tombstones at which a memtable counts as full, so that cutting them stays cheap.
+/// Number of range tombstones at which a memtable counts as full. The limit keeps fragmenting them
+/// cheap.
 const RANGE_TOMBSTONES_MAX: usize = 1024;
-/// The same for attached tables, each of which a lookup has to consider.
+/// Number of attached tables at which a memtable counts as full. Every lookup has to check each of
+/// them.
 const TABLES_MAX: u64 = 64;
-/// Of every so many bytes written one key is remembered as a sample.
+/// Bytes written per sampled key.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
-/// The newest visible version of a key in one place.
+/// The newest visible version of a key in one memtable or table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Its place in the order of writes.
+    /// The version's sequence number.
     pub(crate) sequence: u64,
-    /// Its value; `None` if it says that the key has none.
+    /// The value, or `None` if the version is a delete.
     pub(crate) value: Option<Bytes>,
 }
 
-/// See the module.
+/// An in-memory buffer of recent writes.
 pub(crate) struct Memtable {
     list: Arc<SkipList>,
     fragments: ArcSwap<Fragments>,
-    /// Oldest first.
+    /// The attached tables, oldest first.
     tables: Mutex<Vec<Arc<AttachedTable>>>,
-    /// Their number; spares readers the lock.
+    /// The number of attached tables, which lets readers skip the lock if there are none.
     table_count: AtomicU64,
-    /// Memory it takes, about.
+    /// Approximate memory use, in bytes.
     bytes: AtomicU64,
-    /// The oldest sequence in it; `u64::MAX` while empty.
+    /// The oldest sequence number, or `u64::MAX` if the memtable is empty.
     first_sequence: AtomicU64,
-    /// The newest sequence in it; 0 while empty.
+    /// The newest sequence number, or 0 if the memtable is empty.
     last_sequence: AtomicU64,
-    /// Deletes of single keys in it.
+    /// The number of point deletes.
     deletes: AtomicU64,
-    /// How far its deletes have come on their way to a flush for their sake.
+    /// The state of the timer that flushes the memtable to reclaim deleted space.
     rest: Mutex<Option<Rest>>,
-    /// User keys, one for every [`SAMPLE_BYTES`] that came in.
+    /// One sampled user key for every [`SAMPLE_BYTES`] written.
     samples: Mutex<Vec<Bytes>>,
-    /// The last move of each origin's applied index in this memtable.
+    /// The last change to each origin's applied index in this memtable.
     applied: Mutex<BTreeMap<OriginId, AppliedChange>>,
 }
 
-/// Deletes that rest in a memtable: their space comes free only by a flush.
+/// The timer for deletes in a memtable, which free no disk space until they are flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rest {
-    /// When the first of them came; of those that are left when others were found too few, the next.
+    /// The time of the first delete, or of the first one since a flush was last found not to be
+    /// worthwhile.
     pub(crate) since: Duration,
-    /// Whether they were found not to be worth a flush.
+    /// Whether the deletes were found not to be worth a flush.
     pub(crate) is_over: bool,
 }
 
@@ -85,7 +89,7 @@ impl fmt::Debug for Memtable {
 }
 
 impl Memtable {
-    /// A memtable that is full at about this size.
+    /// Creates a memtable with an expected full size of `bytes`.
     pub(crate) fn new(bytes: u64) -> Memtable {
         Memtable {
             list: Arc::new(SkipList::new(bytes)),
@@ -102,7 +106,8 @@ impl Memtable {
         }
     }
 
-    /// Adds a batch whose operations get the sequences from `first` on; says whether one deletes.
+    /// Inserts a batch, numbering its operations from sequence `first`. Returns whether it contains
+    /// a delete.
     pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, first: u64) -> bool {
         let before = self.bytes();
         if before == 0 && !batch.operations().is_empty() {
@@ -119,7 +124,7 @@ impl Memtable {
                     .iter()
                     .take(SEARCHES)
                     .map(Operation::first_key);
-                // Ascending keys mostly follow each other in the list, and need no search.
+                // Ascending keys are usually adjacent in the list, so they need no search.
                 hints = if keys.clone().is_sorted() {
                     Vec::new()
                 } else {
@@ -174,12 +179,12 @@ impl Memtable {
         has_deletes
     }
 
-    /// Walks its keys, without those of its tables.
+    /// Returns an iterator over the memtable's entries, excluding attached tables.
     pub(crate) fn iter(&self) -> skiplist::Iter {
         skiplist::Iter::new(self.list.clone())
     }
 
-    /// Its attached tables, oldest first.
+    /// Returns the attached tables, oldest first.
     pub(crate) fn tables(&self) -> Vec<Arc<AttachedTable>> {
         match self.table_count.load(Ordering::Acquire) {
             0 => Vec::new(),
@@ -195,7 +200,7 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Deletes of single keys, one that was deleted twice counted twice.
+    /// Returns the number of point deletes, including repeated deletes of the same key.
     pub(crate) fn deletes(&self) -> u64 {
         self.deletes.load(Ordering::Relaxed)
     }
@@ -212,17 +217,18 @@ impl Memtable {
         self.last_sequence.load(Ordering::Acquire)
     }
 
-    /// Whether it holds neither data nor a move of an applied index.
+    /// Returns whether the memtable has no data and no applied index changes.
     pub(crate) fn is_empty(&self) -> bool {
         !self.has_data() && self.applied.lock().is_empty()
     }
 
-    /// Whether it holds keys or range tombstones.
+    /// Returns whether the memtable has any keys or range tombstones.
     pub(crate) fn has_data(&self) -> bool {
         self.last_sequence() > 0
     }
 
-    /// Whether it should be closed for the number of its range tombstones or tables.
+    /// Returns whether the memtable should be sealed because it has too many range tombstones or
+    /// tables.
     pub(crate) fn is_fragmented(&self) -> bool {
         self.fragments.load().len() >= RANGE_TOMBSTONES_MAX
             || self.table_count.load(Ordering::Relaxed) >= TABLES_MAX
@@ -240,7 +246,7 @@ impl Memtable {
         self.fragments.load_full()
     }
 
-    /// Whether any key or range tombstone of it lies in `start..=end`. Its tables do not count.
+    /// Returns whether any key or range tombstone overlaps `start..=end`, ignoring attached tables.
     pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let seek = key::encode_seek(start, key::SEQUENCE_MAX);
         let first = self.list.seek(&seek);
@@ -252,7 +258,7 @@ impl Memtable {
             .any(|f| f.start.as_ref() <= end && f.end.as_ref() > start)
     }
 
-    /// The newest version of a key up to a sequence.
+    /// Returns the newest version of a key at or before `sequence`.
     pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Result<Option<Found>, LsmError> {
         let listed = self.get_listed(user, sequence);
         for attached in self.tables().iter().rev() {
@@ -269,12 +275,12 @@ impl Memtable {
         Ok(listed)
     }
 
-    /// Begins to load what [`Memtable::get`] looks at first.
+    /// Prefetches the memory that [`Memtable::get`] accesses first.
     pub(crate) fn prefetch(&self, user: &[u8]) {
         self.list.prefetch(user);
     }
 
-    /// The keys that lookups have found here, in order; once for each version that was found.
+    /// Returns the keys that lookups have found in this memtable, in order, once per version found.
     pub(crate) fn keys_read(&self) -> impl Iterator<Item = &[u8]> {
         self.list.keys_read()
     }
@@ -287,7 +293,8 @@ impl Memtable {
         Some(Found { sequence, value })
     }
 
-    /// The newest range delete at or before `sequence` that covers the key; 0 if none does.
+    /// Returns the sequence number of the newest range delete at or before `sequence` that covers
+    /// the key, or 0 if there is none.
     pub(crate) fn cover(&self, user: &[u8], sequence: u64) -> u64 {
         self.fragments.load().cover(user, sequence)
     }

@@ -1,4 +1,4 @@
-//! Opening: read what the MANIFEST says, remove what it does not name, begin a new MANIFEST.
+//! Opens a tree: reads the MANIFEST, removes unreferenced files, and starts a new MANIFEST.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,8 +61,8 @@ pub(crate) fn open(
     let version = version_of(&context, &options, &state, manifest_in_force)?;
     let env = &context.env;
     if let Some(number) = manifest_in_force {
-        // A killed process leaves edits and names unsynced; they count once they were read, so no
-        // file may go on their word before they are durable.
+        // A killed process may have left edits and directory entries unsynced. Make them durable
+        // before deleting any file because of them.
         let manifest = env.open(&dir.join(manifest_name(number)))?;
         manifest.sync_data().map_err(LsmError::from_sync)?;
         env.sync_dir(dir).map_err(LsmError::from_sync)?;
@@ -121,7 +121,7 @@ pub(crate) fn open(
     }))
 }
 
-/// What the MANIFEST says, if there is a tree; refuses one of which files are gone.
+/// Reads the MANIFEST, if there is a tree. Fails if any of the tree's files is missing.
 fn read(
     env: &Arc<dyn Env>,
     dir: &Path,
@@ -150,7 +150,7 @@ fn table_number(name: &str) -> Option<u64> {
     name.strip_suffix(".sst")?.parse().ok()
 }
 
-/// A table that the MANIFEST names and nobody finds: part of the directory is gone.
+/// Fails if a table in the MANIFEST is missing, which means that part of the directory was lost.
 fn refuse_missing(dir: &Path, state: &ManifestState, entries: &[DirEntry]) -> Result<(), LsmError> {
     let present: BTreeMap<u64, u64> = entries
         .iter()
@@ -187,7 +187,8 @@ fn version_of(
     })
 }
 
-/// Removes what a crash left behind: tables no edit names, other MANIFESTs, a half-made CURRENT.
+/// Removes the files left by a crash: unreferenced tables, other MANIFESTs, and a temporary
+/// CURRENT.
 fn remove_orphans(
     env: &Arc<dyn Env>,
     dir: &Path,
@@ -211,7 +212,7 @@ fn remove_orphans(
     Ok(())
 }
 
-/// Above the number of every file that is or was there. The first MANIFEST of a tree is number 1.
+/// Returns a number above those of all files in `entries`. A tree's first MANIFEST is number 1.
 fn first_free_number(entries: &[DirEntry]) -> u64 {
     let numbers = entries.iter().filter_map(|entry| {
         let digits = entry.name.strip_prefix("MANIFEST-");
@@ -219,7 +220,7 @@ fn first_free_number(entries: &[DirEntry]) -> u64 {
             .and_then(|digits| digits.parse().ok())
             .or_else(|| table_number(&entry.name))
     });
-    // A MANIFEST that never came into force leaves the tree without CURRENT: begin with 1 again.
+    // Without CURRENT, no MANIFEST ever took effect, so numbering restarts at 1.
     let fresh = !entries.iter().any(|entry| entry.name == "CURRENT");
     if fresh {
         1

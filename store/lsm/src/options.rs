@@ -1,87 +1,99 @@
-//! Every setting of a tree, in one place.
+//! The options of a tree.
 
 use std::sync::Arc;
 
 use crate::{CompactionFilter, LsmError, PrefixRule};
 
-/// How blocks are compressed on disk. A block that would shrink by less than an eighth is stored as it is; in a
-/// long row of such blocks only every eighth is tried.
+/// The compression of blocks on disk.
+///
+/// A block that would shrink by less than an eighth is stored uncompressed. In a long run of such
+/// blocks, compression is attempted only for every eighth one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As they are.
+    /// No compression.
     None,
     /// LZ4 block format.
     Lz4,
-    /// Zstandard: smaller, several times slower to write and to read than LZ4. For the last level,
-    /// which holds nearly all data and is rewritten least.
+    /// Zstandard, which is smaller than LZ4 but several times slower to write and read. It suits
+    /// the last level, which holds nearly all data and is rewritten least often.
     Zstd,
 }
 
-/// Which filter tables carry against needless reads.
+/// The kind of filter that tables carry to avoid unnecessary reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterKind {
-    /// None: every lookup that falls into a table's range reads it.
+    /// No filter. Every lookup within a table's key range reads the table.
     None,
-    /// A binary fuse filter over whole user keys, about 9 bits a key, 0.4 % false positives.
+    /// A binary fuse filter over whole user keys, with about 9 bits per key and 0.4% false
+    /// positives.
     WholeKey,
-    /// The same over the part of the user key that the rule leaves: for keys that end in a version.
-    /// [`Snapshot::iter_versions`](crate::Snapshot::iter_versions) asks it, too.
+    /// A binary fuse filter over the key prefixes that the rule extracts, for keys that end in a
+    /// version. [`Snapshot::iter_versions`](crate::Snapshot::iter_versions) also uses it.
     Prefix(PrefixRule),
 }
 
-/// Settings of a tree. None of them changes the format of what is already on disk, so a tree may
-/// be reopened with others.
+/// The options of a tree. None of them affects the format of existing files, so a tree may be
+/// reopened with different options.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LsmOptions {
-    /// A memtable of this size (keys, values and bookkeeping) is closed and waits for its flush.
+    /// Size at which a memtable is sealed and queued for flushing, in bytes, including bookkeeping
+    /// overhead.
     pub memtable_bytes_max: u64,
-    /// Closed memtables at which [`Pressure`](crate::Pressure) says stop.
+    /// Number of immutable memtables at which [`Pressure`](crate::Pressure) reaches its maximum and
+    /// writes should stop.
     pub immutable_memtables_max: usize,
-    /// Uncompressed size at which a data block is cut.
+    /// Target size of a data block before compression, in bytes.
     pub block_bytes: usize,
-    /// Every so many entries of a data block one carries its whole key.
+    /// Number of entries between restart points, at which a data block stores the whole key.
     pub block_restart_interval: usize,
-    /// Uncompressed size at which a partition of a table's index (and with it of its filter) is cut.
+    /// Target size of an index partition before compression, in bytes. Filters are partitioned at
+    /// the same keys.
     pub index_partition_bytes: usize,
     /// Compression of data blocks in the levels above the last.
     pub compression: Compression,
     /// Compression of data blocks in the last level.
     pub compression_last_level: Compression,
-    /// Filters of tables written from now on.
+    /// The kind of filter in newly written tables.
     pub filter: FilterKind,
-    /// Bytes of uncompressed blocks kept in memory, all tables together.
+    /// Capacity of the block cache that all tables share, in uncompressed bytes.
     pub cache_bytes_max: u64,
-    /// Files of tables that are open at once; a further one that is read closes another.
+    /// Maximum number of open table files. At the limit, opening a file closes another.
     pub open_tables_max: usize,
-    /// Levels, level 0 included; 2 to 16.
+    /// Number of levels, including level 0. It must be between 2 and 16.
     pub levels: usize,
-    /// Target size of the first level below level 0 that holds data.
+    /// Target size of the first non-empty level below level 0, in bytes.
     pub level_base_bytes: u64,
-    /// How many times larger than the level above it a level may be.
+    /// Ratio between the target sizes of adjacent levels.
     pub level_multiplier: u64,
-    /// Size on disk at which a table written by a compaction is cut.
+    /// Size on disk at which a compaction starts a new table, in bytes.
     pub table_bytes_max: u64,
-    /// Tables in level 0 that make its compaction due.
+    /// Number of level 0 tables that triggers a compaction.
     pub l0_compaction_files: usize,
-    /// Tables in level 0 at which back-pressure begins.
+    /// Number of level 0 tables at which back-pressure begins.
     pub l0_slowdown_files: usize,
-    /// Tables in level 0 at which [`Pressure`](crate::Pressure) says stop.
+    /// Number of level 0 tables at which [`Pressure`](crate::Pressure) reaches its maximum and
+    /// writes should stop.
     pub l0_stop_files: usize,
-    /// Bytes that wait for compaction at which back-pressure begins.
+    /// Pending compaction bytes at which back-pressure begins.
     pub debt_slowdown_bytes: u64,
-    /// Bytes that wait for compaction at which [`Pressure`](crate::Pressure) says stop.
+    /// Pending compaction bytes at which [`Pressure`](crate::Pressure) reaches its maximum and
+    /// writes should stop.
     pub debt_stop_bytes: u64,
-    /// Compactions and parts of compactions that may run at once.
+    /// Maximum number of concurrent compactions and compaction parts.
     pub compactions_max: usize,
-    /// Bytes a second that compactions write, all together, while nothing is urgent; the limit rises
-    /// with what waits and is gone where back-pressure begins. 0: no limit. A flush beside writes
-    /// begins at the same rate. It binds jobs that are run by [`Job::run_paced`](crate::Job::run_paced).
+    /// Combined write rate of compactions while none is urgent, in bytes per second, or 0 for no
+    /// limit.
+    ///
+    /// The limit rises with the backlog and is lifted when back-pressure begins. A flush that runs
+    /// concurrently with writes starts at the same rate. The limit applies only to jobs run with
+    /// [`Job::run_paced`](crate::Job::run_paced).
     pub compaction_bytes_per_second_min: u64,
-    /// Parts a large compaction is cut into, for several threads to work on.
+    /// Maximum number of parts into which a large compaction is split for concurrent threads.
     pub compaction_parts_max: usize,
-    /// Asked what compactions may leave out; `None`: they keep whatever was not deleted.
+    /// The filter that selects entries for compactions to drop. With `None`, they keep everything
+    /// that was not deleted.
     pub compaction_filter: Option<Arc<dyn CompactionFilter>>,
-    /// Size of the MANIFEST at which a new one is begun.
+    /// Size of the MANIFEST at which a new one is started, in bytes.
     pub manifest_bytes_max: u64,
 }
 
@@ -117,7 +129,7 @@ impl Default for LsmOptions {
 }
 
 impl LsmOptions {
-    /// Checks that the settings can work together; the error names the one that cannot.
+    /// Checks that the options are consistent. The error names the invalid option.
     pub fn validate(&self) -> Result<(), LsmError> {
         let rules: [(bool, &str); 15] = [
             (
@@ -130,15 +142,15 @@ impl LsmOptions {
             ),
             (
                 (64..=1 << 20).contains(&self.block_bytes),
-                "block_bytes must lie between 64 bytes and 1 MiB",
+                "block_bytes must be between 64 bytes and 1 MiB",
             ),
             (
                 (1..=1 << 10).contains(&self.block_restart_interval),
-                "block_restart_interval must lie between 1 and 1024",
+                "block_restart_interval must be between 1 and 1024",
             ),
             (
                 (64..=1 << 24).contains(&self.index_partition_bytes),
-                "index_partition_bytes must lie between 64 bytes and 16 MiB",
+                "index_partition_bytes must be between 64 bytes and 16 MiB",
             ),
             (
                 self.open_tables_max >= 1,
@@ -146,7 +158,7 @@ impl LsmOptions {
             ),
             (
                 (2..=16).contains(&self.levels),
-                "levels must lie between 2 and 16",
+                "levels must be between 2 and 16",
             ),
             (
                 self.level_base_bytes > 0,
@@ -164,7 +176,7 @@ impl LsmOptions {
                 self.l0_compaction_files >= 1
                     && self.l0_compaction_files <= self.l0_slowdown_files
                     && self.l0_slowdown_files < self.l0_stop_files,
-                "l0_compaction_files, l0_slowdown_files and l0_stop_files must rise in this order",
+                "l0_compaction_files, l0_slowdown_files and l0_stop_files must be ascending",
             ),
             (
                 self.debt_slowdown_bytes < self.debt_stop_bytes,

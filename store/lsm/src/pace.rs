@@ -1,9 +1,9 @@
-//! How fast compactions and flushes may write: a token bucket whose rate follows what waits for them.
+//! Rate limiting of compactions and flushes, with a token bucket whose rate follows the backlog.
 //!
-//! A job that runs as fast as it can makes every fsync beside it slow, and most jobs are not
-//! urgent. So it writes at a low rate while little waits and faster the nearer back-pressure
-//! comes; where that would begin there is no limit. Nothing sleeps here: whoever runs a job is told
-//! how long to pause.
+//! A job that runs at full speed slows down every concurrent fsync, and most jobs are not urgent. A
+//! job therefore writes slowly while the backlog is small, and faster as it approaches the
+//! back-pressure threshold, where the limit is lifted. This module never sleeps; it returns the
+//! time to pause to the job's runner.
 
 use std::time::Duration;
 
@@ -14,25 +14,25 @@ use crate::compaction::debt_bytes;
 use crate::snapshot::SuperVersion;
 use crate::version::Version;
 
-/// Unused time up to this long may be made up for.
+/// Maximum idle time that can be spent later as a burst.
 const BURST: Duration = Duration::from_millis(100);
-/// No pause is longer, whatever was written: a rate that rises meanwhile shall take effect, and who
-/// does not pause shall not make others pay for it.
+/// Maximum pause, regardless of the bytes written. The cap lets a rate increase take effect, and
+/// keeps a job that ignores its pauses from delaying the others.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// All compactions of a tree share one; a flush has its own.
+/// A token bucket. All compactions of a tree share one, and each flush has its own.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// The time up to which what was written so far takes at the rates it was written at.
+    /// The time at which the writes so far would finish at their permitted rates.
     paid_until: Mutex<Duration>,
 }
 
 impl Pace {
-    /// Notes that so many bytes were written; answers how long to pause now.
+    /// Records that `bytes` were written, and returns the time to pause.
     pub(crate) fn wrote(&self, bytes: u64, rate: Option<f64>, now: Duration) -> Duration {
         let mut paid_until = self.paid_until.lock();
         let Some(rate) = rate else {
-            // Whatever is owed is forgiven.
+            // Without a limit, clear any outstanding delay.
             *paid_until = now;
             return Duration::ZERO;
         };
@@ -43,7 +43,7 @@ impl Pace {
     }
 }
 
-/// Bytes a second that compactions should write, all together; `None`: as fast as they can.
+/// Returns the combined rate limit of compactions in bytes per second, or `None` for no limit.
 pub(crate) fn rate(version: &Version, options: &LsmOptions) -> Option<f64> {
     let least = options.compaction_bytes_per_second_min as f64;
     let files = version.level(0).len() as f64 / options.l0_slowdown_files as f64;
@@ -51,8 +51,8 @@ pub(crate) fn rate(version: &Version, options: &LsmOptions) -> Option<f64> {
     rate_at(files.max(debt), least)
 }
 
-/// The same for a flush. It has time while writes fill the first half of the next memtable. Without writes it runs
-/// at full speed.
+/// Returns the rate limit of a flush. It is limited only while writes fill the first half of the
+/// next memtable. Without concurrent writes, it runs at full speed.
 pub(crate) fn flush_rate(state: &SuperVersion, options: &LsmOptions) -> Option<f64> {
     let has_time = state.active.has_data() && state.immutables.len() == 1;
     let filled = state.active.bytes() as f64 / options.memtable_bytes_max as f64;
@@ -60,7 +60,7 @@ pub(crate) fn flush_rate(state: &SuperVersion, options: &LsmOptions) -> Option<f
     rate_at(2.0 * filled, least).filter(|_| has_time)
 }
 
-/// `urgency` is 1 where back-pressure begins.
+/// Returns the rate limit for an `urgency`, which is 1 when back-pressure begins.
 fn rate_at(urgency: f64, least: f64) -> Option<f64> {
     (least > 0.0 && urgency < 1.0).then(|| least / (1.0 - urgency.max(0.0)))
 }
@@ -103,11 +103,11 @@ mod tests {
         let pace = Pace::default();
         let second = Duration::from_secs(1);
         assert!(pace.wrote(1_000_000, Some(1000.0), second) == PAUSE_MAX);
-        // In a hurry nobody waits, and afterwards nobody pays for it.
+        // An unlimited write causes no pause, either then or later.
         assert_eq!(pace.wrote(1_000_000, None, second), Duration::ZERO);
         let pause = pace.wrote(10, Some(1000.0), second);
         assert_eq!(pause, Duration::from_millis(10));
-        // After a long time at rest the burst is small.
+        // The burst is small even after a long idle period.
         let later = 1000 * second;
         let pause = pace.wrote(200, Some(1000.0), later);
         assert_eq!(pause, Duration::from_millis(200) - BURST);

@@ -1,24 +1,26 @@
-//! Which part of a key a filter knows it by.
+//! Rules for extracting the key prefix that a filter indexes.
 
 use crate::codec::Malformed;
 
-/// Cuts a suffix of fixed length off some keys, so that all versions of what was written count as
-/// one to a filter. It is data, not code, and recorded in every table: whoever reads a table knows
-/// how its filter was made, whatever the options say by then.
+/// A rule that strips a fixed-length suffix from some keys, so that a filter treats all versions of
+/// a key as one.
+///
+/// The rule is data rather than code, and every table records it. A reader therefore knows how a
+/// table's filter was built, even if the options have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrefixRule {
-    /// Bytes cut off.
+    /// Length of the stripped suffix, in bytes.
     suffix_bytes: u8,
-    /// A bit for every first byte whose keys are cut.
+    /// A bitmap of the first bytes of the keys to which the rule applies.
     first_bytes: [u64; 4],
 }
 
-/// Bytes of its encoding.
+/// Size of an encoded rule, in bytes.
 const ENCODED_BYTES: usize = 1 + 32;
 
 impl PrefixRule {
-    /// The last `suffix_bytes` of every key that begins with one of `first_bytes` are cut off,
-    /// unless nothing would be left. Other keys stay whole.
+    /// Creates a rule that strips the last `suffix_bytes` from every key that starts with one of
+    /// `first_bytes`, unless nothing would remain. Other keys are unchanged.
     pub fn new(suffix_bytes: u8, first_bytes: &[u8]) -> PrefixRule {
         let mut rule = PrefixRule {
             suffix_bytes,
@@ -30,7 +32,7 @@ impl PrefixRule {
         rule
     }
 
-    /// What is left of a key.
+    /// Returns the key without its suffix, or the whole key if the rule does not apply.
     pub fn prefix<'a>(&self, key: &'a [u8]) -> &'a [u8] {
         let cut = key.len().saturating_sub(usize::from(self.suffix_bytes));
         if cut > 0 && self.cuts(key) {
@@ -40,7 +42,8 @@ impl PrefixRule {
         }
     }
 
-    /// Whether exactly `prefix` is left of every key that is `prefix` and so many bytes more.
+    /// Returns whether the rule maps every key that consists of `prefix` and `suffix_bytes` more
+    /// bytes to exactly `prefix`.
     pub(crate) fn leaves(&self, prefix: &[u8], suffix_bytes: usize) -> bool {
         suffix_bytes == usize::from(self.suffix_bytes) && self.cuts(prefix)
     }
@@ -61,7 +64,7 @@ impl PrefixRule {
     pub(crate) fn decode(bytes: &[u8]) -> Result<PrefixRule, Malformed> {
         let bytes: &[u8; ENCODED_BYTES] = bytes
             .try_into()
-            .map_err(|_| Malformed("a prefix rule of another length"))?;
+            .map_err(|_| Malformed("a prefix rule has the wrong length"))?;
         let mut rule = PrefixRule::new(bytes[0], &[]);
         for (word, bytes) in rule.first_bytes.iter_mut().zip(bytes[1..].chunks_exact(8)) {
             *word = u64::from_le_bytes(bytes.try_into().expect("chunks are eight bytes long"));

@@ -1,4 +1,4 @@
-//! Back-pressure: how hard admission should brake.
+//! Back-pressure: the degree to which new writes should be throttled.
 
 use std::time::Duration;
 
@@ -8,30 +8,31 @@ use crate::LsmOptions;
 use crate::compaction::debt_bytes;
 use crate::snapshot::SuperVersion;
 
-/// How hard admission should brake, and why. A tree never refuses a write (what was committed has
-/// to be applied); whoever admits work slows down by this.
+/// The degree and cause of back-pressure. The tree never rejects a write because of it, since
+/// committed entries must be applied. The caller uses it to throttle the admission of new work.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Pressure {
-    /// 0: not at all. Rises steadily with what piles up; 1: admit nothing.
+    /// The degree of throttling, from 0 (none) to 1 (admit nothing). It rises steadily with the
+    /// backlog.
     pub fraction: f64,
-    /// What it comes from.
+    /// The cause of the pressure.
     pub cause: PressureCause,
 }
 
-/// Where back-pressure comes from.
+/// The cause of back-pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PressureCause {
-    /// There is none.
+    /// There is no back-pressure.
     None,
-    /// Closed memtables wait for their flush.
+    /// Too many immutable memtables are waiting to be flushed.
     Memtables,
     /// Level 0 has too many tables.
     LevelZero,
-    /// Too many bytes wait for compaction.
+    /// Too many bytes are waiting for compaction.
     Debt,
 }
 
-/// How long pressure has been at its limit.
+/// The time that pressure has spent at its maximum.
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
     state: Mutex<StallState>,
@@ -39,14 +40,14 @@ pub(crate) struct Stalls {
 
 #[derive(Debug, Default)]
 struct StallState {
-    /// When the limit was reached, if it still is.
+    /// The start of the current stall, if any.
     since: Option<Duration>,
-    /// All stalls that are over.
+    /// The total duration of all finished stalls.
     total: Duration,
 }
 
 impl Stalls {
-    /// Notes what pressure is at this time.
+    /// Records the pressure at time `now`.
     pub(crate) fn note(&self, pressure: &Pressure, now: Duration) {
         let mut state = self.state.lock();
         if pressure.fraction >= 1.0 {
@@ -56,7 +57,7 @@ impl Stalls {
         }
     }
 
-    /// All of it up to now.
+    /// Returns the total stall time up to `now`, including the current stall.
     pub(crate) fn total(&self, now: Duration) -> Duration {
         let state = self.state.lock();
         let running = state.since.map(|since| now.saturating_sub(since));
@@ -64,14 +65,15 @@ impl Stalls {
     }
 }
 
-/// The worst of all causes.
+/// Returns the highest pressure from any cause.
 pub(crate) fn measure(state: &SuperVersion, options: &LsmOptions) -> Pressure {
     let memtables: u64 = state.memtables().map(|memtable| memtable.bytes()).sum();
-    // All of them closed, and the active one full, too.
+    // The limit is the maximum number of immutable memtables plus a full active one.
     let limit = options.memtable_bytes_max as f64 * (1.0 + options.immutable_memtables_max as f64);
     let causes = [
         (
-            // One is being filled and one flushed in normal work; more means that flushes lag.
+            // Normally one memtable is being filled and one flushed. More than that means that
+            // flushes are lagging.
             ramp(memtables as f64, limit / 2.0, limit),
             PressureCause::Memtables,
         ),
@@ -108,7 +110,7 @@ pub(crate) fn measure(state: &SuperVersion, options: &LsmOptions) -> Pressure {
     })
 }
 
-/// 0 up to `low`, 1 from `high` on, straight between.
+/// Returns 0 up to `low`, 1 from `high` upwards, and interpolates linearly in between.
 fn ramp(value: f64, low: f64, high: f64) -> f64 {
     if value >= high {
         return 1.0;

@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 
-/// From `start` to `end`, inclusive or not. Never empty.
+/// A non-empty key range with an inclusive start, and an inclusive or exclusive end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     pub(crate) start: Bytes,
     pub(crate) end: Bytes,
-    /// Whether `end` itself is outside.
+    /// Whether `end` is exclusive.
     pub(crate) end_excluded: bool,
 }
 
 impl KeyRange {
-    /// `start..end`.
+    /// Creates the range `start..end`.
     pub(crate) fn half_open(start: Bytes, end: Bytes) -> KeyRange {
         KeyRange {
             start,
@@ -25,7 +25,7 @@ impl KeyRange {
         self.start.as_ref() <= user && !self.ends_before(user)
     }
 
-    /// Whether all of it lies before `user`.
+    /// Returns whether the whole range precedes `user`.
     pub(crate) fn ends_before(&self, user: &[u8]) -> bool {
         let end = self.end.as_ref();
         end < user || (self.end_excluded && end == user)
@@ -35,14 +35,14 @@ impl KeyRange {
         !self.ends_before(&other.start) && !other.ends_before(&self.start)
     }
 
-    /// Whether all of `other` lies inside.
+    /// Returns whether this range contains all of `other`.
     pub(crate) fn covers(&self, other: &KeyRange) -> bool {
         self.start <= other.start
             && (other.end < self.end
                 || (other.end == self.end && (!self.end_excluded || other.end_excluded)))
     }
 
-    /// The smallest range around both.
+    /// Returns the smallest range that contains both ranges.
     pub(crate) fn hull(&self, other: &KeyRange) -> KeyRange {
         let later = if other.end > self.end || (other.end == self.end && self.end_excluded) {
             other
@@ -56,7 +56,7 @@ impl KeyRange {
         }
     }
 
-    /// The smallest range around all; `None` for none.
+    /// Returns the smallest range that contains all ranges, or `None` if there are none.
     pub(crate) fn hull_of<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Option<KeyRange> {
         let mut ranges = ranges.into_iter();
         let first = ranges.next()?.clone();

@@ -1,11 +1,12 @@
-//! Gives back the space of what was deleted.
+//! Reclaims the disk space of deleted data.
 //!
-//! A flush removes every table that its range deletes cover whole: its version edit names them, and
-//! nothing is read or written anew. Snapshots keep the versions that name these tables. What is
-//! covered in part, or deleted key by key, goes when the flushed table is merged downwards.
+//! A flush removes every table that its range deletes cover completely. Its version edit drops
+//! those tables without reading or rewriting them, and snapshots retain the versions that reference
+//! them. Partly covered tables and point deletes are reclaimed when the flushed table is compacted
+//! into lower levels.
 //!
-//! A flush comes when a memtable is full, which may be never where no more is written. So a memtable
-//! whose deletes would free much is flushed once they have rested for a while.
+//! A memtable is normally flushed when it is full, which never happens if writes stop. A memtable
+//! whose deletes would free enough space is therefore flushed after a delay.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,25 +23,28 @@ use crate::tree::Inner;
 use crate::version::{Version, table_path};
 use crate::{LsmError, LsmOptions};
 
-/// How long deletes rest in memory: others that come meanwhile are flushed with them.
+/// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
+/// flush.
 const REST: Duration = Duration::from_secs(10);
-/// Deletes are worth a flush of their own from one part in so many of a memtable on …
+/// Deletes justify a flush if they free more than `1 / MEMTABLE_PARTS` of a memtable's size.
 const MEMTABLE_PARTS: u64 = 16;
-/// … or, in a small tree, from one part in so many of all tables on.
+/// In a small tree, deletes justify a flush if they free more than `1 / TREE_PARTS` of the size of
+/// all tables.
 const TREE_PARTS: u64 = 8;
 
-/// Tables that leave with a flush, and what stays to be hidden.
+/// The tables that a flush removes, and the range tombstones that are still needed.
 pub(crate) struct Covered {
-    /// Numbers of tables that range deletes cover whole.
+    /// The numbers of the tables that range deletes cover completely.
     pub(crate) removed: Vec<u64>,
-    /// The range deletes that other tables reach into.
+    /// The range tombstones that overlap remaining tables.
     pub(crate) kept: Fragments,
-    /// Keeps compactions away from the tables.
+    /// The claim that keeps compactions from using the removed tables.
     _claim: Option<RangeClaim>,
 }
 
-/// Finds what these range deletes, newer than every table, cover whole. Tables that a compaction
-/// works on stay: merging the deletes downwards removes what becomes of them.
+/// Finds and claims the tables that `tombstones` cover completely. The tombstones must be newer
+/// than every table. Inputs of a running compaction are skipped; its output is removed later, when
+/// the tombstones are compacted.
 pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Covered {
     let Some((start, end)) = tombstones.span() else {
         return Covered {
@@ -66,7 +70,7 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
         (0..stays.level_count()).any(|level| stays.overlaps(level, &range))
     });
     let removed = covered.iter().copied().collect();
-    // The tables alone are claimed, not their keys: compactions of others go on.
+    // Claim only the tables, not their key range, so that compactions of other tables can continue.
     let claim = (!covered.is_empty()).then(|| {
         let busy = Busy {
             levels: (0, 0),
@@ -83,12 +87,13 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     }
 }
 
-/// Finds out how much of each table the range deletes of newer ones cover. Reads index blocks.
+/// Estimates how much of each table is covered by the range deletes of newer tables. Reads index
+/// blocks.
 pub(crate) fn mark_covered(version: &Version) {
     let deleting = version
         .files()
         .filter(|(_, file)| file.meta().range_tombstones > 0);
-    // A table that cannot be read is reported by whoever needs it.
+    // Skip unreadable tables. The operation that needs one reports the error.
     let tables: Vec<_> = deleting.filter_map(|(_, file)| file.table().ok()).collect();
     let tombstones = Fragments::merge(tables.iter().map(|t| t.tombstones().as_ref()), u64::MAX);
     for (_, file) in version.files() {
@@ -102,7 +107,8 @@ pub(crate) fn mark_covered(version: &Version) {
     }
 }
 
-/// Notes a delete in the active memtable: whoever waits for work learns when the first is due.
+/// Starts the active memtable's delete timer unless it is running, and notifies workers of the new
+/// deadline.
 pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
     if active.rest().is_none_or(|rest| rest.is_over) {
         active.set_rest(Rest {
@@ -113,20 +119,20 @@ pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
     }
 }
 
-/// After how long the active memtable may have to be flushed for its deletes; `None`: not before
-/// more is deleted.
+/// Returns the time until the active memtable may need a flush for its deletes, or `None` if no
+/// deletes are pending.
 pub(crate) fn due_in(inner: &Inner) -> Option<Duration> {
     let rest = inner.state().active.rest().filter(|rest| !rest.is_over)?;
     Some((rest.since + REST).saturating_sub(inner.context.env.now()))
 }
 
-/// Closes the active memtable if its deletes have rested and free much.
+/// Seals the active memtable if its delete timer has expired and its deletes free enough space.
 pub(crate) fn rotate_if_due(inner: &Inner) {
     if due_in(inner) != Some(Duration::ZERO) {
         return;
     }
     let state = inner.state();
-    // Before they are judged: deletes that come meanwhile rest anew.
+    // Stop the timer before the estimate, so that concurrent deletes start a new one.
     state.active.set_rest(Rest {
         since: inner.context.env.now(),
         is_over: true,
@@ -136,7 +142,8 @@ pub(crate) fn rotate_if_due(inner: &Inner) {
     }
 }
 
-/// Whether flushing the active memtable is worth the compaction that may follow.
+/// Returns whether flushing the active memtable frees enough space to justify the compaction that
+/// may follow.
 fn frees_much(state: &SuperVersion, options: &LsmOptions) -> bool {
     let (mut bytes, mut entries) = (0, 0);
     for (_, file) in state.version.files() {
@@ -144,7 +151,7 @@ fn frees_much(state: &SuperVersion, options: &LsmOptions) -> bool {
         entries += file.meta().entries;
     }
     let enough = (options.memtable_bytes_max / MEMTABLE_PARTS).min(bytes / TREE_PARTS);
-    // As if each met an entry of average size.
+    // Assume that each delete removes an entry of average size.
     let mut freed = state.active.deletes().saturating_mul(bytes) / entries.max(1);
     let fragments = state.active.fragments();
     let mut fragments = fragments.iter();
@@ -158,8 +165,8 @@ fn frees_much(state: &SuperVersion, options: &LsmOptions) -> bool {
 }
 
 impl Inner {
-    /// Removes tables that no edit names, after `error` ended the work they were for. After a
-    /// final error nothing is touched: an edit that names them may be durable.
+    /// Removes the uncommitted output tables of a job that failed with `error`. Does nothing after
+    /// a fatal error, because an edit that references them may be durable.
     pub(crate) fn remove_tables(&self, numbers: &[u64], error: &LsmError) {
         if error.is_final() || self.failure.get().is_some() {
             return;
@@ -168,13 +175,13 @@ impl Inner {
         for number in numbers {
             let path = table_path(&context.dir, *number);
             if context.env.remove_file(&path).is_err() {
-                // It stays due; a purge job will say why.
+                // Queue the file for a purge job, which will report the error.
                 context.obsolete_files.push(path);
             }
         }
     }
 
-    /// Removes files that no version names any more; those that cannot be removed stay due.
+    /// Removes files that no version references. Files that cannot be removed stay queued.
     pub(crate) fn purge(&self) -> Result<(), LsmError> {
         let mut result = Ok(());
         for path in self.context.obsolete_files.take() {

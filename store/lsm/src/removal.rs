@@ -1,7 +1,7 @@
-//! Tables of edits that came to nothing leave the disk once no later life can believe the edit.
+//! Removes the tables of failed edits, once no recovery can replay those edits.
 //!
-//! An edit whose sync found no space may stand in the MANIFEST all the same. As long as it cannot be
-//! taken back, the tables it names stay, and no job writes others.
+//! An edit whose sync ran out of space may still be in the MANIFEST. Until it is rolled back, the
+//! tables that it references are kept, and no job writes new ones.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::tree::Inner;
 use crate::version::{TableFile, VersionEdit, table_path};
 
 impl Inner {
-    /// As [`Inner::commit`]; the added tables are removed if nothing came of it.
+    /// Like [`Inner::commit`], but removes the added tables if the edit fails with a non-fatal
+    /// error.
     pub(crate) fn commit_or_remove(
         &self,
         edit: VersionEdit,
@@ -27,13 +28,13 @@ impl Inner {
             .inspect_err(|error| {
                 if !error.is_final() {
                     self.let_go(tables);
-                    // Whatever cannot be removed now stays due.
+                    // Files that cannot be removed yet stay queued.
                     let _ = self.purge();
                 }
             })
     }
 
-    /// Removes files once no later life can need them, at the next purge if that is now.
+    /// Queues files for the next purge as soon as no recovery can need them.
     fn let_go(&self, files: Vec<PathBuf>) {
         let mut manifest = self.manifest.lock();
         manifest.let_go(files);
@@ -42,8 +43,8 @@ impl Inner {
         }
     }
 
-    /// To be called before tables are written: as long as an edit that found no space cannot be taken
-    /// back, the next one would fail, too.
+    /// Rolls back any edit that ran out of space. Call this before writing tables, because the next
+    /// edit would also fail until the rollback succeeds.
     pub(crate) fn settle(&self) -> Result<(), LsmError> {
         let settled = self.manifest.lock().settle();
         self.note(settled)?;

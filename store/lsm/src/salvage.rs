@@ -1,8 +1,8 @@
-//! Reading a damaged tree: what cannot be read is noted and left out, and the rest is shown.
+//! Reads a damaged tree, recording and skipping the unreadable parts.
 //!
-//! An iterator steps over a block, a partition or a table that does not verify. What stood there may
-//! have replaced or removed older versions in other tables, so of the keys it may have held only
-//! versions that are newer than everything in that table are shown.
+//! A salvaging iterator skips any block, partition or table that fails verification. The lost data
+//! may have overwritten or deleted older versions in other tables. Within the lost key range, the
+//! iterator therefore returns only versions that are newer than everything in the damaged table.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,32 +16,32 @@ use crate::version::TableFile;
 /// A part of a table that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The table.
+    /// The table's file.
     pub file: PathBuf,
-    /// Where the part begins, in bytes from the start of the file; 0 if that is not known.
+    /// The offset of the part in the file, in bytes, or 0 if it is unknown.
     pub offset: u64,
-    /// What is wrong.
+    /// A description of the damage.
     pub reason: String,
-    /// A key at or before the first one that it may have held.
+    /// An inclusive lower bound of the keys that the part may have held.
     pub first: Bytes,
-    /// A key at or behind the last one.
+    /// An inclusive upper bound of the keys that the part may have held.
     pub last: Bytes,
     /// Versions of these keys up to this sequence may be outdated.
     sequence: u64,
 }
 
-/// Everything that was found damaged by the iterators it was given to. Clones are the same list.
+/// The damage found by salvaging iterators. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct Losses(Arc<Mutex<Vec<Loss>>>);
 
 impl Losses {
-    /// What was found so far, in the order in which it was met.
+    /// Returns the losses found so far, in order of discovery.
     pub fn all(&self) -> Vec<Loss> {
         self.0.lock().clone()
     }
 
-    /// Notes that a part of a table cannot be read. Returns the last key it may have held; `None`
-    /// if the error is none of this table's.
+    /// Records that a part of a table is unreadable. Returns the last key that it may have held, or
+    /// `None` if the error is not specific to this table.
     pub(crate) fn note(&self, file: &TableFile, error: &LsmError) -> Option<Bytes> {
         let (offset, reason) = match error {
             LsmError::Corruption { offset, reason, .. } => (*offset, reason.clone()),
@@ -70,7 +70,7 @@ impl Losses {
         Some(last)
     }
 
-    /// Whether a version of a key may have been replaced or removed by something that is lost.
+    /// Returns whether lost data may have overwritten or deleted this version of a key.
     pub(crate) fn hide(&self, key: &[u8], sequence: u64) -> bool {
         let all = self.0.lock();
         all.iter().any(|loss| {

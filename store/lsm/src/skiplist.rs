@@ -1,9 +1,9 @@
-//! A skip list of internal keys: one writer at a time, any number of readers without a lock.
+//! A skip list of internal keys, with one writer at a time and any number of lock-free readers.
 //!
-//! Entries stand in memory that belongs to the list. None of them moves, changes or goes before the list
-//! does, so a reader may stay on one for as long as it holds the list. Readers skip what is newer than their
-//! snapshot by its sequence, so it does not matter whether they meet an entry that arrives while they walk;
-//! what is older was whole, in both directions, before their snapshot was taken.
+//! Entries are stored in memory owned by the list. They are never moved, changed or freed before
+//! the list is dropped, so a reader may keep an entry while it holds the list. Readers skip entries
+//! newer than their snapshot, so it does not matter whether they encounter a concurrently inserted
+//! one. Older entries were fully linked, in both directions, before the snapshot was taken.
 
 mod entries;
 mod hints;
@@ -25,30 +25,32 @@ use index::Index;
 pub(crate) use hints::SEARCHES;
 pub(crate) use iter::Iter;
 
-/// Levels at most. An entry is on the next one with a chance of one in four, so these are enough for
-/// sixteen million.
+/// Maximum number of levels. An entry reaches each further level with probability 1/4, so this
+/// suffices for sixteen million entries.
 const HEIGHT_MAX: usize = 12;
 
-/// Entries of a bucket that a lookup tries before it searches the list. The versions of a hot key make long chains.
+/// Maximum number of bucket entries that a lookup checks before searching the list. The versions of
+/// a hot key form long chains.
 const CHAIN_STEPS_MAX: usize = 6;
 
-/// See the module.
+/// A skip list with a hash index for point lookups.
 pub(crate) struct SkipList {
-    /// On every level, before the first entry; has no key.
+    /// The sentinel that precedes the first entry on every level. It has no key.
     head: Place,
-    /// Levels that have entries.
+    /// The number of levels in use.
     height: AtomicUsize,
     index: Index,
-    /// Whether [`SkipList::note_read`] was told of any entry.
+    /// Whether [`SkipList::note_read`] was called for any entry.
     was_read: AtomicBool,
     writer: Mutex<Writer>,
 }
 
-/// What only the writer needs.
+/// State that only the writer uses.
 struct Writer {
     entries: Entries,
     random: u64,
-    /// On each level the last entry up to the one that was added last by a search of its own, or the head.
+    /// The last insertion point found by an individual search: on each level, the last entry at or
+    /// before it, or the head.
     before: [Place; HEIGHT_MAX],
 }
 
@@ -59,7 +61,7 @@ impl fmt::Debug for SkipList {
 }
 
 impl SkipList {
-    /// A list that will grow to about this size.
+    /// Creates a list with an expected full size of `bytes`.
     pub(crate) fn new(bytes: u64) -> SkipList {
         let mut entries = Entries::new();
         let (head, _) = entries.add(HEIGHT_MAX, [&[], &[]], &Bytes::new());
@@ -76,7 +78,7 @@ impl SkipList {
         }
     }
 
-    /// Where entries are added.
+    /// Locks the list for inserting entries.
     pub(crate) fn writer(&self) -> ListWriter<'_> {
         ListWriter {
             list: self,
@@ -84,7 +86,7 @@ impl SkipList {
         }
     }
 
-    /// The first entry at or after an internal key.
+    /// Returns the first entry at or after an internal key.
     pub(crate) fn seek(&self, internal: &[u8]) -> Option<Entry<'_>> {
         let mut next = self.find(internal, |_, _| ()).next(0)?;
         // The writer may have added smaller keys there since the search.
@@ -94,7 +96,8 @@ impl SkipList {
         Some(Entry::new(next))
     }
 
-    /// The newest entry of a user key up to a sequence. The versions of a key have to be added oldest first.
+    /// Returns the newest entry of a user key at or before `sequence`. The versions of a key must
+    /// be inserted oldest first.
     pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Option<Entry<'_>> {
         let mut place = self.index.candidate(user)?;
         for _ in 0..CHAIN_STEPS_MAX {
@@ -107,12 +110,13 @@ impl SkipList {
             .filter(|entry| key::user(entry.key()) == user)
     }
 
-    /// Begins to load what [`SkipList::get`] looks at first.
+    /// Prefetches the memory that [`SkipList::get`] accesses first.
     pub(crate) fn prefetch(&self, user: &[u8]) {
         self.index.prefetch(user);
     }
 
-    /// Notes that a lookup has found an entry. Only the first one writes, so that readers share the memory.
+    /// Marks an entry as read. Only the first call writes to memory, so that readers can share the
+    /// cache line.
     pub(crate) fn note_read(&self, entry: Entry<'_>) {
         if !entry.place.was_read() {
             entry.place.note_read();
@@ -122,7 +126,7 @@ impl SkipList {
         }
     }
 
-    /// The user keys of the entries that lookups have found, in order.
+    /// Returns the user keys of the entries marked as read, in order.
     pub(crate) fn keys_read(&self) -> impl Iterator<Item = &[u8]> {
         let first = self.head.next(0);
         let first = first.filter(|_| self.was_read.load(Memory::Relaxed));
@@ -141,16 +145,17 @@ impl SkipList {
         (place != self.head).then_some(place)
     }
 
-    /// The last place before an internal key; `passed` is told the one of each level.
+    /// Returns the last entry before an internal key, or the head. Calls `passed` with the
+    /// predecessor on each level.
     fn find(&self, internal: &[u8], mut passed: impl FnMut(usize, Place)) -> Place {
         let mut place = self.head;
-        // What lies behind the key on one level is not compared again on the next.
+        // An entry found to be past the key on one level is not compared again on the next.
         let mut behind = None;
         for level in (0..self.height.load(Memory::Acquire)).rev() {
             while let Some(next) = place.next(level)
                 && Some(next) != behind
             {
-                // The entry that is compared next if this one is too far.
+                // Prefetch the entry that is compared next if this one is past the key.
                 place.prefetch_next(level.saturating_sub(1));
                 if key::compare(next.key(), internal) != Ordering::Less {
                     behind = Some(next);
@@ -164,14 +169,14 @@ impl SkipList {
     }
 }
 
-/// The right to add entries.
+/// Exclusive access for inserting entries.
 pub(crate) struct ListWriter<'a> {
     list: &'a SkipList,
     writer: MutexGuard<'a, Writer>,
 }
 
 impl ListWriter<'_> {
-    /// Adds an entry that is not there yet. Returns the memory that it takes.
+    /// Inserts an entry that is not in the list yet. Returns its memory use in bytes.
     pub(crate) fn insert(
         &mut self,
         user: &[u8],
@@ -182,7 +187,8 @@ impl ListWriter<'_> {
         let height = writer.choose_height();
         let (new, bytes) = writer.entries.add(height, [user, &trailer], value);
         if !writer.follows(list.head, new.key()) {
-            // Three of four new versions are on the lowest level alone, right before the one that they replace.
+            // Fast path: three in four new versions have height 1, and belong directly before the
+            // version that they replace.
             if height == 1
                 && let Some(next) = list.index.candidate(user)
                 && key::compare(new.key(), next.key()).is_lt()
@@ -202,7 +208,7 @@ impl ListWriter<'_> {
         bytes
     }
 
-    /// Puts an entry behind those of `before`.
+    /// Links an entry after its predecessors in `before`.
     fn link(&mut self, new: Place, height: usize) {
         let (list, writer) = (self.list, &mut *self.writer);
         let (previous, next) = (writer.before[0], writer.before[0].next(0));
@@ -222,7 +228,8 @@ impl ListWriter<'_> {
 }
 
 impl Writer {
-    /// Whether a key belongs right behind the entry that was added last, as keys that come in order do.
+    /// Returns whether a key belongs directly after the last inserted entry, as is usual for
+    /// ascending keys.
     fn follows(&self, head: Place, internal: &[u8]) -> bool {
         let last = self.before[0];
         (last == head || key::compare(last.key(), internal) == Ordering::Less)
@@ -240,7 +247,7 @@ impl Writer {
     }
 }
 
-/// An entry, for as long as the list is borrowed.
+/// A reference to an entry, valid while the list is borrowed.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     place: Place,
@@ -255,7 +262,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The internal key.
+    /// Returns the internal key.
     pub(crate) fn key(self) -> &'a [u8] {
         self.place.key()
     }

@@ -1,9 +1,9 @@
-//! The tree at one moment.
+//! Point-in-time views of the tree.
 //!
-//! A snapshot is the set of memtables and tables of its moment (a [`SuperVersion`]) and a
-//! sequence. Nothing in a super version changes but its active memtable, into which newer entries
-//! arrive; the sequence hides those. Because a snapshot holds its files itself, nobody else has to
-//! know that it exists.
+//! A snapshot consists of a set of memtables and tables (a [`SuperVersion`]) and a sequence number.
+//! Only the active memtable of a super version changes, and the sequence number hides its newer
+//! entries. A snapshot holds its own references to its files, so the tree does not need to track
+//! snapshots.
 
 mod lookup;
 
@@ -22,35 +22,35 @@ use crate::version::{TableFile, Version};
 
 pub use lookup::Cached;
 
-/// Everything that is read from.
+/// All memtables and tables that a read consults.
 #[derive(Debug)]
 pub(crate) struct SuperVersion {
-    /// Takes the writes.
+    /// The memtable that receives writes.
     pub(crate) active: Arc<Memtable>,
-    /// Closed memtables, newest first.
+    /// The immutable memtables, newest first.
     pub(crate) immutables: Vec<Arc<Memtable>>,
     pub(crate) version: Arc<Version>,
-    /// Whoever reads this sees everything up to here, whatever it knows of visible sequences:
-    /// tables taken in from outside are part of the version before their sequence is announced.
+    /// Readers see everything up to this sequence number, even if the visible sequence is lower.
+    /// Ingested tables are added to the version before their sequence number is published.
     pub(crate) floor: u64,
-    /// The same in all super versions of a tree.
+    /// The sweep state, shared by all super versions of a tree.
     pub(crate) sweeps: Arc<Sweeps>,
 }
 
 impl SuperVersion {
-    /// The oldest sequence that is in a memtable; `u64::MAX` if there is none.
+    /// Returns the oldest sequence number in any memtable, or `u64::MAX` if there is none.
     pub(crate) fn unflushed_from(&self) -> u64 {
         self.memtables()
             .map(|it| it.first_sequence())
             .fold(u64::MAX, u64::min)
     }
 
-    /// All memtables, newest first.
+    /// Returns all memtables, newest first.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         std::iter::once(&self.active).chain(&self.immutables)
     }
 
-    /// The tables alone.
+    /// Returns a copy that contains only the tables.
     pub(crate) fn without_memtables(&self) -> SuperVersion {
         SuperVersion {
             active: Arc::new(Memtable::new(0)),
@@ -62,8 +62,8 @@ impl SuperVersion {
     }
 }
 
-/// The tree at one moment. Keeps the memtables and tables of that moment alive, so it should not
-/// be kept for hours.
+/// A point-in-time view of the tree. It keeps its memtables and tables alive, so it should not be
+/// held for hours.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(crate) state: Arc<SuperVersion>,
@@ -71,7 +71,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// `visible` is read after `state`, so that everything of the state up to it is in place.
+    /// Creates a snapshot. `visible` must be read after `state`, so that the state's entries up to
+    /// it are fully inserted.
     pub(crate) fn new(state: Arc<SuperVersion>, visible: u64) -> Snapshot {
         Snapshot {
             sequence: visible.max(state.floor),
@@ -79,17 +80,18 @@ impl Snapshot {
         }
     }
 
-    /// The place in the order of writes up to which this sees everything.
+    /// Returns the sequence number up to which the snapshot sees all writes.
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence)
     }
 
-    /// An iterator over the keys that are `prefix` and exactly `suffix_bytes` more: all versions of
-    /// one thing. With [`FilterKind::Prefix`](crate::FilterKind::Prefix) and a rule that cuts off
-    /// as much, it reads only tables that may hold any.
+    /// Returns an iterator over the keys that consist of `prefix` and exactly `suffix_bytes` more
+    /// bytes, such as all versions of one logical key. With
+    /// [`FilterKind::Prefix`](crate::FilterKind::Prefix) and a rule that strips the same suffix, it
+    /// reads only the tables that may contain such keys.
     ///
     /// # Errors
-    /// As [`Snapshot::iter`].
+    /// Same as [`Snapshot::iter`].
     pub fn iter_versions(&self, prefix: &[u8], suffix_bytes: usize) -> Result<Iter, LsmError> {
         let mut upper = prefix.to_vec();
         upper.resize(prefix.len() + suffix_bytes, 0xff);
@@ -101,25 +103,26 @@ impl Snapshot {
         Ok(iter.of_length(prefix.len() + suffix_bytes))
     }
 
-    /// An iterator over `lower..upper` (an empty `upper`: to the last key), standing before the
-    /// first key.
+    /// Returns an iterator over `lower..upper`, positioned before the first key. An empty `upper`
+    /// means no upper bound.
     ///
     /// # Errors
-    /// Tables with range tombstones are read here.
+    /// Fails if a table with range tombstones cannot be read. This call reads those tables
+    /// immediately.
     pub fn iter(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
         self.iter_where(lower, upper, None, |_| Ok(true))
     }
 
-    /// The same over a damaged tree, forward only: what cannot be read is noted in `losses` and
-    /// left out, and so is what it may have replaced.
+    /// Returns a forward-only iterator over `lower..upper` of a damaged tree. It records unreadable
+    /// data in `losses` and skips it, along with any versions that the lost data may have replaced.
     ///
     /// # Errors
-    /// Nothing that has to do with the contents of a table.
+    /// Fails only for reasons unrelated to the contents of a table.
     pub fn salvage(&self, lower: &[u8], upper: &[u8], losses: &Losses) -> Result<Iter, LsmError> {
         self.iter_where(lower, upper, Some(losses), |_| Ok(true))
     }
 
-    /// Likewise, without the keys of tables that are not `wanted`.
+    /// Returns an iterator that skips the keys of tables for which `wanted` is false.
     fn iter_where(
         &self,
         lower: &[u8],
@@ -146,7 +149,7 @@ impl Snapshot {
                 if !in_bounds(&file.meta().range, lower, upper) {
                     continue;
                 }
-                // What a table deletes counts, whether its keys are wanted or not.
+                // A table's range tombstones apply even if its keys are skipped.
                 if file.meta().range_tombstones > 0 {
                     match file.table() {
                         Ok(table) => tombstones.push(table.tombstones().clone()),

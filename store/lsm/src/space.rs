@@ -1,9 +1,9 @@
-//! Room on the disk for compactions: one begins only if what it may write fits.
+//! Disk space accounting for compactions. A compaction starts only if its estimated output fits.
 //!
-//! A compaction frees its inputs only when all of its output is written, so on a full disk it would
-//! fail, again and again, and take the last bytes from flushes and the log meanwhile. The free space
-//! that the file system names is an upper bound: a quota may end earlier. So after a compaction that
-//! found no space, only smaller ones begin, until files were removed or a while has passed.
+//! A compaction frees its inputs only after writing all of its output. On a full disk it would fail
+//! repeatedly, and take the remaining space from flushes and the log. The free space that the file
+//! system reports is only an upper bound, because a quota may be reached first. After a compaction
+//! runs out of space, only smaller ones start until files are removed or a backoff expires.
 
 use std::time::Duration;
 
@@ -12,38 +12,39 @@ use tinykv_sync::Mutex;
 use crate::snapshot::SuperVersion;
 use crate::tree::Inner;
 
-/// One part in so many of a memtable is left to the log and the MANIFEST.
+/// Space equal to `1 / SLACK_PARTS` of a memtable is reserved for the log and the MANIFEST.
 const SLACK_PARTS: u64 = 4;
-/// After a compaction that found no space, one as large waits for so long at first …
+/// Initial backoff for compactions at least as large as one that ran out of space.
 const WAIT_MIN: Duration = Duration::from_secs(5);
-/// … and for so long at most.
+/// Maximum backoff after repeatedly running out of space.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// How often to look at free space while compactions wait for it.
+/// Interval between checks of free space while compactions are waiting for it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The state of compactions that lack disk space.
 #[derive(Debug, Default)]
 pub(crate) struct Space {
     refused: Mutex<Option<Refused>>,
-    /// Whether something was last left undone for lack of space.
+    /// Whether the last planning round skipped a compaction for lack of space.
     is_short: Mutex<bool>,
 }
 
-/// A compaction that found no space.
+/// A compaction that ran out of space.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
-    /// What it might have written.
+    /// Its estimated output size, in bytes.
     bytes: u64,
-    /// What the file system said was free.
+    /// The free space that the file system reported, in bytes.
     available: u64,
-    /// How long as large ones wait.
+    /// The backoff for compactions of at least this size.
     wait: Duration,
     until: Duration,
 }
 
 impl Space {
-    /// A compaction of this size found no space, though the file system named so much.
+    /// Records that a compaction of `bytes` ran out of space although the file system reported
+    /// `available` bytes free.
     pub(crate) fn on_refused(&self, bytes: u64, available: u64, now: Duration) {
         let mut refused = self.refused.lock();
         let wait = refused.map_or(WAIT_MIN, |before| (before.wait * 2).min(WAIT_MAX));
@@ -55,17 +56,18 @@ impl Space {
         });
     }
 
-    /// Files were removed.
+    /// Ends the backoff, because files were removed.
     pub(crate) fn on_freed(&self) {
         *self.refused.lock() = None;
     }
 
-    /// Notes whether compactions are left undone for lack of space.
+    /// Records whether compactions are being skipped for lack of space.
     pub(crate) fn set_short(&self, is_short: bool) {
         *self.is_short.lock() = is_short;
     }
 
-    /// After how long to look whether others have freed space that compactions wait for.
+    /// Returns the time until free space should be checked again, if compactions are waiting for
+    /// it.
     pub(crate) fn next_check(&self) -> Option<Duration> {
         self.is_short.lock().then_some(CHECK_INTERVAL)
     }
@@ -79,14 +81,14 @@ impl Space {
     }
 }
 
-/// What the file system says is free. One that does not tell has room.
+/// Returns the free space that the file system reports, or `u64::MAX` if the query fails.
 pub(crate) fn available(inner: &Inner) -> u64 {
     let context = &inner.context;
     let available = context.env.available_space(&context.dir);
     available.unwrap_or(u64::MAX)
 }
 
-/// How much a compaction may write now, those under way not subtracted.
+/// Returns the bytes that a compaction may write, without subtracting the compactions in progress.
 pub(crate) fn room(inner: &Inner) -> u64 {
     let available = available(inner);
     let kept = unflushed_bytes(&inner.state()) + inner.options.memtable_bytes_max / SLACK_PARTS;
@@ -94,7 +96,7 @@ pub(crate) fn room(inner: &Inner) -> u64 {
     room.min(inner.space.bytes_max(available, inner.context.env.now()))
 }
 
-/// Flushes come before compactions, and need as much.
+/// Returns the space to reserve for flushes, which take priority over compactions.
 fn unflushed_bytes(state: &SuperVersion) -> u64 {
     state.memtables().map(|memtable| memtable.bytes()).sum()
 }

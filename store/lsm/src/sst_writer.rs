@@ -1,4 +1,5 @@
-//! Tables made outside a tree, for [`Ingest`](crate::Ingest): Raft snapshots and bulk loads.
+//! Writes tables outside a tree for a later [`Ingest`](crate::Ingest), as Raft snapshots and bulk
+//! loads do.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::table::{TableSettings, TableWriter};
 use crate::tombstone::Fragments;
 use crate::{LsmError, LsmOptions};
 
-/// Writes a table outside a tree. One that is given up leaves its file behind.
+/// A writer of a table outside a tree. Dropping an unfinished writer leaves its file on disk.
 #[derive(Debug)]
 pub struct SstWriter {
     env: Arc<dyn Env>,
@@ -20,24 +21,24 @@ pub struct SstWriter {
     entries: u64,
 }
 
-/// A finished table.
+/// A summary of a finished table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SstSummary {
-    /// Size on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Keys in it.
+    /// The number of keys.
     pub entries: u64,
-    /// Its first key.
+    /// The first key.
     pub smallest: Bytes,
-    /// Its last key.
+    /// The last key.
     pub largest: Bytes,
 }
 
 impl SstWriter {
-    /// Begins a new file.
+    /// Creates a new table file.
     ///
     /// # Errors
-    /// `AlreadyExists` if the name is taken.
+    /// Fails with `AlreadyExists` if the file exists.
     pub fn create(
         env: &Arc<dyn Env>,
         path: &Path,
@@ -53,26 +54,26 @@ impl SstWriter {
         })
     }
 
-    /// Adds a key behind all that were added.
+    /// Appends a key and its value. Keys must be added in strictly ascending order.
     ///
     /// # Errors
-    /// `InvalidInput` if it does not rise or is too long.
+    /// Returns `InvalidInput` if the key is out of order, or if the key or value is too long.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), LsmError> {
         add_external(&mut self.writer, key, value)?;
         self.entries += 1;
         Ok(())
     }
 
-    /// Bytes of the file so far, about.
+    /// Returns the approximate size of the file so far, in bytes.
     pub fn bytes(&self) -> u64 {
         self.writer.size()
     }
 
-    /// Completes and syncs the file and its directory. `None`: nothing was added and no file is
-    /// left.
+    /// Completes the table, and syncs the file and its directory. If nothing was added, removes the
+    /// file and returns `None`.
     ///
     /// # Errors
-    /// A failed sync is final.
+    /// A failed sync is fatal.
     pub fn finish(self) -> Result<Option<SstSummary>, LsmError> {
         if self.entries == 0 {
             self.env.remove_file(&self.path)?;
@@ -91,14 +92,14 @@ impl SstWriter {
     }
 }
 
-/// Adds a pair to a table that is made outside a tree.
+/// Adds a key and its value to a table that is written outside a tree.
 pub(crate) fn add_external(
     writer: &mut TableWriter,
     key: &[u8],
     value: &[u8],
 ) -> Result<(), LsmError> {
     if !writer.last_key().is_empty() && key <= key::user(writer.last_key()) {
-        return Err(LsmError::invalid("keys of a table must rise"));
+        return Err(LsmError::invalid("keys of a table must be ascending"));
     }
     key::check_lengths(key.len(), value.len())?;
     writer.add(&key::encode(key, 0, Kind::Put), value)

@@ -1,4 +1,4 @@
-//! Figures of a tree.
+//! Statistics of a tree.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,36 +9,37 @@ use crate::job::JobReport;
 use crate::tree::Inner;
 use crate::version::TableFile;
 
-/// Figures for the status page; counters count since the tree was opened.
+/// Statistics of a tree, as shown on the status page. Counters start at zero when the tree is
+/// opened.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Statistics {
-    /// Tables and bytes of each level.
+    /// The statistics of each level.
     pub levels: Vec<LevelStatistics>,
     /// Bytes in the active memtable.
     pub memtable_bytes: u64,
-    /// Closed memtables that wait for their flush.
+    /// The number of immutable memtables waiting to be flushed.
     pub immutable_memtables: usize,
-    /// Bytes in them.
+    /// Bytes in the immutable memtables.
     pub immutable_bytes: u64,
-    /// Bytes that wait for compaction.
+    /// Bytes waiting for compaction.
     pub debt_bytes: u64,
     /// Bytes in the block cache.
     pub cache_bytes: u64,
-    /// Block lookups answered by the cache.
+    /// Block lookups served from the cache.
     pub cache_hits: u64,
-    /// Block lookups that had to read.
+    /// Block lookups that missed the cache.
     pub cache_misses: u64,
-    /// Table lookups for which a filter was asked.
+    /// Table lookups that checked a filter.
     pub filter_checks: u64,
-    /// Of these, those that it made unnecessary.
+    /// Filter checks that ruled out the key and so avoided a read.
     pub filter_skips: u64,
-    /// Of the others, those that found nothing all the same.
+    /// Filter checks that were false positives.
     pub filter_misses: u64,
-    /// Flushes done.
+    /// The number of completed flushes.
     pub flushes: u64,
-    /// Compactions done, moves not counted.
+    /// The number of completed compactions, excluding moves.
     pub compactions: u64,
-    /// Parts they were done in.
+    /// The total number of parts in those compactions.
     pub compaction_parts: u64,
     /// Bytes of keys and values written.
     pub bytes_in: u64,
@@ -48,13 +49,13 @@ pub struct Statistics {
     pub compaction_read_bytes: u64,
     /// Bytes of tables written by compactions.
     pub compaction_write_bytes: u64,
-    /// How long [`Pressure`](crate::Pressure) said stop.
+    /// Total time for which [`Pressure`](crate::Pressure) was at its maximum.
     pub stalled: Duration,
 }
 
 impl Statistics {
-    /// Bytes of tables written for each byte of keys and values that came in; 0 while none did.
-    /// More than the truth for data that was there when the tree was opened.
+    /// Returns the bytes written to tables per byte of keys and values written, or 0 if nothing was
+    /// written. Compactions of data that predates opening the tree inflate the result.
     pub fn write_amplification(&self) -> f64 {
         ratio(
             self.flush_bytes + self.compaction_write_bytes,
@@ -62,8 +63,9 @@ impl Statistics {
         )
     }
 
-    /// Bytes of all tables for each byte in the last level that holds any: in that level every key
-    /// stands once, and what stands above may be its newer versions. 0 while there are no tables.
+    /// Returns the size of all tables divided by the size of the last non-empty level, or 0 if
+    /// there are no tables. That level holds each key once, and the levels above it may hold newer
+    /// versions of the same keys.
     pub fn space_amplification(&self) -> f64 {
         let all = self.levels.iter().map(|level| level.bytes).sum();
         let mut from_below = self.levels.iter().rev();
@@ -71,18 +73,19 @@ impl Statistics {
         ratio(all, last.map_or(0, |level| level.bytes))
     }
 
-    /// The part of block lookups that the cache answered; 0 while there were none.
+    /// Returns the fraction of block lookups served from the cache, or 0 if there were none.
     pub fn cache_hit_rate(&self) -> f64 {
         ratio(self.cache_hits, self.cache_hits + self.cache_misses)
     }
 
-    /// The part of needless table lookups that filters prevented; 0 while there were none.
+    /// Returns the fraction of unnecessary table lookups that filters prevented, or 0 if there were
+    /// none.
     pub fn filter_hit_rate(&self) -> f64 {
         ratio(self.filter_skips, self.filter_skips + self.filter_misses)
     }
 }
 
-/// 0 for nothing of nothing.
+/// Returns `part / whole`, or 0 if `whole` is 0.
 fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         0.0
@@ -91,7 +94,7 @@ fn ratio(part: u64, whole: u64) -> f64 {
     }
 }
 
-/// Reads all figures.
+/// Collects the current statistics.
 pub(crate) fn gather(inner: &Inner) -> Statistics {
     let state = inner.state();
     let level = |files: &[Arc<TableFile>]| LevelStatistics {
@@ -120,18 +123,18 @@ pub(crate) fn gather(inner: &Inner) -> Statistics {
     statistics
 }
 
-/// One level.
+/// Statistics of one level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LevelStatistics {
-    /// Tables.
+    /// The number of tables.
     pub files: usize,
-    /// Their bytes on disk.
+    /// The size of the tables on disk, in bytes.
     pub bytes: u64,
-    /// Versions of keys in them.
+    /// The number of key versions in the tables.
     pub entries: u64,
 }
 
-/// What is counted as it happens.
+/// Cumulative counters of writes, flushes and compactions.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     flushes: AtomicU64,

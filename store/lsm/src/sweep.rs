@@ -1,9 +1,10 @@
-//! Compacts the ranges in which reads step over many dead entries.
+//! Compacts key ranges in which reads skip many dead entries.
 //!
-//! The head of a queue is such a range: every read steps over the deletes of all earlier jobs, and they are too few
-//! bytes to cause a flush or a compaction. Iterators report what they skip. A range is *swept* once the skipped
-//! entries are as many as the compactions would read, so sweeps never cost much more than the reads that they
-//! replace. A sweep flushes the memtable, and moves everything older in the range to the last level.
+//! The head of a queue is such a range: every read skips the deletes of all earlier jobs, which are
+//! too small to trigger a flush or a compaction. Iterators report the entries that they skip. A
+//! range is *swept* once reads have skipped as many entries as its compactions would read, so a
+//! sweep never costs much more than the reads that it saves. A sweep flushes the memtable and moves
+//! all older data in the range to the last level.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,34 +18,35 @@ use crate::range::KeyRange;
 use crate::tree::Inner;
 use crate::version::{TableFile, Version};
 
-/// An iterator reports after this many dead entries.
+/// Number of dead entries that an iterator skips between reports.
 const REPORT_ENTRIES: u64 = 256;
 
-/// Fewer skipped entries are never worth a flush. Workers look at a range each time it has gained as many.
+/// Minimum number of skipped entries that justifies a flush. Workers are woken each time a range
+/// gains this many.
 const SKIPPED_MIN: u64 = 256 * REPORT_ENTRIES;
 
-/// Least time between two sweeps: each ends a memtable early.
+/// Minimum interval between sweeps, because each one seals a memtable early.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Ranges that are counted. Beyond it, the one with the lowest count is forgotten.
+/// Maximum number of tracked ranges. At the limit, the range with the lowest count is evicted.
 const RANGES_MAX: usize = 16;
 
 /// The ranges of one tree in which reads skip entries, and its latest sweep.
 #[derive(Debug)]
 pub(crate) struct Sweeps {
-    /// A leaf: nothing is locked while this is.
+    /// A leaf lock: no other lock is acquired while it is held.
     state: Mutex<State>,
     changes: Changes,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The highest count first.
+    /// The tracked ranges, highest count first.
     skipped: Vec<Skipped>,
     latest: Option<Sweep>,
 }
 
-/// The dead entries that reads have stepped over in a range.
+/// The dead entries that reads have skipped in a range.
 #[derive(Clone, Debug)]
 struct Skipped {
     range: KeyRange,
@@ -58,20 +60,20 @@ struct Skipped {
 pub(crate) struct Sweep {
     range: KeyRange,
     begun: Duration,
-    /// Entries up to this sequence go to the last level.
+    /// Entries up to this sequence number are moved to the last level.
     sequence: u64,
-    /// Tables of the last level with lower numbers go through the compaction filter again.
+    /// Last-level tables with lower file numbers pass through the compaction filter again.
     filter_before: u64,
 }
 
-/// Counts what one iterator steps over.
+/// Counts of the live and dead entries that one iterator has passed.
 #[derive(Debug, Default)]
 pub(crate) struct SkipCounter {
-    /// Entries that were of use.
+    /// The number of entries that the caller used.
     pub(crate) live: u64,
     dead: u64,
     pub(crate) has_garbage: bool,
-    /// The key of the first report.
+    /// The key at which the iterator first reported.
     first: Option<Bytes>,
 }
 
@@ -101,7 +103,7 @@ impl SkipCounter {
 }
 
 impl Sweeps {
-    /// Returns the state of a tree whose workers wait for `changes`.
+    /// Creates the sweep state for a tree whose workers wait on `changes`.
     pub(crate) fn new(changes: Changes) -> Sweeps {
         Sweeps {
             state: Mutex::default(),
@@ -109,7 +111,7 @@ impl Sweeps {
         }
     }
 
-    /// Returns the latest sweep. It wants no table once it is done.
+    /// Returns the latest sweep. A finished sweep matches no table.
     pub(crate) fn latest(&self) -> Option<Sweep> {
         self.state.lock().latest.clone()
     }
@@ -136,18 +138,18 @@ impl Sweeps {
 }
 
 impl Sweep {
-    /// Returns whether a table above the last level has to go down.
+    /// Returns whether a table above the last level must be moved down.
     pub(crate) fn moves(&self, file: &TableFile) -> bool {
         file.meta().smallest_sequence <= self.sequence && file.meta().range.overlaps(&self.range)
     }
 
-    /// Returns whether a table of the last level has to be written again.
+    /// Returns whether a table of the last level must be rewritten.
     pub(crate) fn rewrites(&self, file: &TableFile) -> bool {
         file.meta().number < self.filter_before && file.meta().range.overlaps(&self.range)
     }
 }
 
-/// Begins the sweep of the range in which most was skipped, if that is due.
+/// Starts a sweep of the due range with the most skipped entries, if there is one.
 pub(crate) fn begin_if_due(inner: &Inner) {
     let tree = inner.state();
     let mut state = tree.sweeps.state.lock();
@@ -174,8 +176,8 @@ pub(crate) fn begin_if_due(inner: &Inner) {
     tree.sweeps.changes.note();
 }
 
-/// Returns about how many entries a sweep reads: all of level 0 and of the level that it is merged into, and the
-/// tables of the range below that.
+/// Estimates the number of entries that a sweep reads: all of level 0 and of the level that it is
+/// merged into, plus the lower tables that overlap the range.
 fn cost(version: &Version, range: &KeyRange) -> u64 {
     let base = (1..version.level_count()).find(|level| !version.level(*level).is_empty());
     let is_read = |(level, file): &(usize, &Arc<TableFile>)| {

@@ -1,7 +1,8 @@
 //! A finished table as bytes in memory, for bulk loads that go through the caller's log.
 //!
-//! [`WriteBatch::ingest`](crate::WriteBatch::ingest) attaches it to the active memtable. So it needs no I/O, and is
-//! visible and durable in the order of writes like any put. The flush writes its bytes as they are, if it can.
+//! [`WriteBatch::ingest`](crate::WriteBatch::ingest) attaches the table to the active memtable.
+//! This needs no I/O, and the table becomes visible and durable in write order, like any put. If
+//! possible, the flush writes its bytes unchanged.
 
 use std::sync::Arc;
 
@@ -16,28 +17,29 @@ use crate::table::{Fetch, Medium, Table, TableIter, TableSettings, TableSource, 
 use crate::version::FileMeta;
 use crate::{LsmError, LsmOptions};
 
-/// See the module. It has at least one key. Cloning is cheap.
+/// A finished, non-empty table in memory. It is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableImage {
     bytes: Bytes,
-    /// Without number and sequence.
+    /// The table's metadata, without a file number or sequence number.
     meta: Arc<FileMeta>,
 }
 
-/// An image in a memtable.
+/// A table image attached to a memtable.
 #[derive(Debug)]
 pub(crate) struct AttachedTable {
     pub(crate) image: TableImage,
-    /// Of all its entries.
+    /// The sequence number of all its entries.
     pub(crate) sequence: u64,
     pub(crate) table: Arc<Table>,
 }
 
 impl TableImage {
-    /// The table of these pairs, laid out for the last level. `salt` is a random number for its checksums.
+    /// Builds a table from key-value pairs, with the settings of the last level. `salt` is a random
+    /// number for its checksums.
     ///
     /// # Errors
-    /// `InvalidInput` if there is no pair, or one is too long or out of order.
+    /// Returns `InvalidInput` if there are no pairs, or if one is too long or out of order.
     pub fn build<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         options: &LsmOptions,
         salt: u64,
@@ -51,10 +53,11 @@ impl TableImage {
         TableImage::parse(writer.into_bytes()?)
     }
 
-    /// Takes what [`TableImage::bytes`] gave. Blocks of data are checked when they are read.
+    /// Parses the output of [`TableImage::bytes`]. Data blocks are verified only when they are
+    /// read.
     ///
     /// # Errors
-    /// The bytes are no such table.
+    /// Fails if the bytes are not a valid, non-empty table built for ingestion.
     pub fn parse(bytes: Bytes) -> Result<TableImage, LsmError> {
         let table = open_alone(&bytes)?;
         let meta = Arc::new(FileMeta::from_parts(
@@ -71,25 +74,25 @@ impl TableImage {
         }
     }
 
-    /// The table as it would stand in a file.
+    /// Returns the table in its file format.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// Its first and its last key.
+    /// Returns the first and the last key.
     pub fn bounds(&self) -> [&Bytes; 2] {
         [&self.meta.range.start, &self.meta.range.end]
     }
 
-    /// Whether a key lies within its bounds.
+    /// Returns whether a key is within the table's bounds.
     pub fn spans(&self, key: &[u8]) -> bool {
         self.meta.range.contains(key)
     }
 
-    /// Its keys and values, in order.
+    /// Returns all keys and values, in order.
     ///
     /// # Errors
-    /// A block is damaged.
+    /// Fails if a block is damaged.
     pub fn pairs(&self) -> Result<Vec<(Bytes, Bytes)>, LsmError> {
         let (mut pairs, mut iter) = (
             Vec::new(),
@@ -107,7 +110,7 @@ impl TableImage {
         &self.meta
     }
 
-    /// Opens it for a tree; `number` names it in the cache.
+    /// Opens the table for use in a tree. `number` identifies it in the cache.
     pub(crate) fn attach(
         &self,
         sequence: u64,

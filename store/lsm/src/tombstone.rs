@@ -1,9 +1,9 @@
-//! Range tombstones, cut into fragments that do not overlap.
+//! Range tombstones, split into non-overlapping fragments.
 //!
-//! Tombstones of overlapping ranges are cut at each other's ends, so that "which range delete
-//! covers this key" is one binary search. A memtable keeps every sequence of a fragment, because
-//! its readers may stand before the newest; tables keep the newest alone, because nobody who
-//! reads a table stands before anything in it.
+//! Overlapping tombstones are split at each other's ends, so that one binary search finds the range
+//! deletes that cover a key. A memtable keeps all sequence numbers of a fragment, because its
+//! readers may predate the newest one. A table keeps only the newest, because every reader of a
+//! table sees all of its contents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::range::KeyRange;
 pub(crate) struct Fragment {
     /// The first key covered.
     pub(crate) start: Bytes,
-    /// The first key not covered; above `start`.
+    /// The exclusive end, which is greater than `start`.
     pub(crate) end: Bytes,
-    /// Sequences of the deletes, newest first, never empty.
+    /// The sequence numbers of the deletes, newest first. There is at least one.
     pub(crate) sequences: Arc<[u64]>,
 }
 
-/// Fragments in key order, none overlapping another.
+/// Non-overlapping fragments in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fragments {
     list: Vec<Fragment>,
@@ -43,12 +43,13 @@ impl Fragments {
         self.list.iter()
     }
 
-    /// First and last bound.
+    /// Returns the start of the first fragment and the end of the last.
     pub(crate) fn span(&self) -> Option<(&Bytes, &Bytes)> {
         Some((&self.list.first()?.start, &self.list.last()?.end))
     }
 
-    /// The newest delete at or before `sequence` that covers the key; 0 if none does.
+    /// Returns the sequence number of the newest delete at or before `sequence` that covers the
+    /// key, or 0 if there is none.
     pub(crate) fn cover(&self, user: &[u8], sequence: u64) -> u64 {
         let index = self.list.partition_point(|f| f.end.as_ref() <= user);
         match self.list.get(index) {
@@ -62,7 +63,7 @@ impl Fragments {
         }
     }
 
-    /// Whether deletes newer than `sequence` cover every key of the range without a gap.
+    /// Returns whether deletes newer than `sequence` cover the whole range.
     pub(crate) fn covers_all(&self, range: &KeyRange, sequence: u64) -> bool {
         let mut reached = range.start.as_ref();
         for fragment in &self.list {
@@ -81,10 +82,10 @@ impl Fragments {
         false
     }
 
-    /// These and one more delete, which must be newer than all.
+    /// Returns a copy with one more range delete, which must be newer than all existing ones.
     pub(crate) fn with(&self, start: &Bytes, end: &Bytes, sequence: u64) -> Fragments {
         let mut list = Vec::with_capacity(self.list.len() + 2);
-        // Everything of `start..end` below this bound has been emitted.
+        // The part of `start..end` below this bound has been emitted.
         let mut reached = start.clone();
         let mut cut = |from: &Bytes, to: &Bytes, sequences: Arc<[u64]>| {
             if from < to {
@@ -120,12 +121,12 @@ impl Fragments {
         Fragments { list }
     }
 
-    /// The newest delete at or before `sequence` of every range in any of `parts`.
+    /// Merges `parts`, keeping the newest delete at or before `sequence` for every range.
     pub(crate) fn merge<'a>(
         parts: impl IntoIterator<Item = &'a Fragments>,
         sequence: u64,
     ) -> Fragments {
-        // At each bound, which sequences begin (+) and end (-) to cover.
+        // For each bound, the sequence numbers whose ranges start (`true`) or end (`false`) there.
         let mut bounds: BTreeMap<&Bytes, Vec<(u64, bool)>> = BTreeMap::new();
         for fragment in parts.into_iter().flat_map(|part| &part.list) {
             let newest = fragment.sequences.iter().copied().find(|&s| s <= sequence);
@@ -146,7 +147,8 @@ impl Fragments {
         for (bound, changes) in bounds {
             for (sequence, begins) in changes {
                 let count = active.entry(sequence).or_default();
-                // Ends and begins at one bound come in any order, so the count may wrap between.
+                // Starts and ends at the same bound come in any order, so the count may wrap
+                // temporarily.
                 *count = if begins {
                     count.wrapping_add(1)
                 } else {
@@ -171,7 +173,7 @@ impl Fragments {
         Fragments { list }
     }
 
-    /// What of these lies in `from..to`; `None` is no bound.
+    /// Returns the fragments clipped to `from..to`. `None` means unbounded.
     pub(crate) fn clip(&self, from: Option<&[u8]>, to: Option<&[u8]>) -> Fragments {
         if from.zip(to).is_some_and(|(from, to)| from >= to) {
             return Fragments::default();
@@ -200,18 +202,18 @@ impl Fragments {
         Fragments { list }
     }
 
-    /// Only the fragments for which `keep` holds.
+    /// Retains only the fragments for which `keep` returns true.
     pub(crate) fn retain(&mut self, keep: impl FnMut(&Fragment) -> bool) {
         self.list.retain(keep);
     }
 
-    /// Oldest and newest sequence.
+    /// Returns the oldest and the newest sequence number.
     pub(crate) fn sequences(&self) -> Option<(u64, u64)> {
         let all = || self.list.iter().flat_map(|f| f.sequences.iter().copied());
         Some((all().min()?, all().max()?))
     }
 
-    /// As it stands in a table: the newest sequence of each fragment.
+    /// Encodes the fragments for a table, keeping only the newest sequence number of each.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_varint(&mut out, self.list.len() as u64);
@@ -241,7 +243,7 @@ impl Fragments {
             list.push(fragment);
         }
         if !reader.is_empty() {
-            return Err(Malformed("bytes behind the range tombstones"));
+            return Err(Malformed("extra bytes after the range tombstones"));
         }
         Ok(Fragments { list })
     }

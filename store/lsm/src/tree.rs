@@ -1,13 +1,13 @@
-//! The tree: what it owns, and how its state moves from one super version to the next.
+//! The tree's shared state, and the transitions from one super version to the next.
 //!
-//! Three locks, none held across another's I/O but the manifest's, which *is* the single writer of
-//! the MANIFEST file and is never taken by readers or writers of data:
+//! There are three locks. Only `manifest` is held across I/O, because its holder is the single
+//! writer of the MANIFEST file. Data reads and writes never take it.
 //!
-//! * `writer`: who holds it writes a batch into the active memtable, or replaces that memtable;
-//! * `structure`: who holds it replaces the super version (a few pointers);
-//! * `manifest`: who holds it makes an edit durable and then installs what it says.
+//! * `writer` is held to write a batch into the active memtable, or to replace that memtable.
+//! * `structure` is held to replace the super version (a few pointers).
+//! * `manifest` is held to make an edit durable and then install it.
 //!
-//! Order: manifest or jobs or writer before structure.
+//! Lock order: `manifest`, `jobs` or `writer` before `structure`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -38,46 +38,46 @@ use crate::version::{
 };
 use crate::{Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep};
 
-/// An open tree. Cloning is cheap; all clones are the same tree. The directory stays locked until
-/// the last clone, snapshot, iterator and job is gone.
+/// A handle to an open tree. Clones are cheap and refer to the same tree. The directory stays
+/// locked until the last clone and the last job are dropped.
 #[derive(Clone, Debug)]
 pub struct Lsm {
     inner: Arc<Inner>,
 }
 
-/// What all clones share.
+/// State shared by all clones.
 pub(crate) struct Inner {
     pub(crate) options: LsmOptions,
     pub(crate) context: Arc<FileContext>,
     pub(crate) state: ArcSwap<SuperVersion>,
     /// Serialises replacements of the super version.
     pub(crate) structure: Mutex<()>,
-    /// The newest sequence that snapshots see.
+    /// The newest sequence number visible to snapshots.
     pub(crate) visible: AtomicU64,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) manifest: Mutex<Manifest>,
     /// The durable applied indexes.
     pub(crate) flushed: ArcSwap<BTreeMap<OriginId, u64>>,
     pub(crate) next_file: AtomicU64,
-    /// Tables with lower numbers are due for the compaction filter once more.
+    /// Tables with lower file numbers are due for another pass through the compaction filter.
     pub(crate) revisit_before: AtomicU64,
     pub(crate) jobs: Mutex<Jobs>,
     /// Notified whenever a claim on background work ends.
     pub(crate) changed: Condvar,
-    /// The first final error.
+    /// The first fatal error.
     pub(crate) failure: OnceLock<LsmError>,
     pub(crate) counters: Counters,
     pub(crate) stalls: Stalls,
     pub(crate) pace: Pace,
     pub(crate) space: Space,
-    /// Held for the lifetime of the tree.
+    /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
 }
 
-/// What writers share.
+/// State protected by the write lock.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
-    /// The newest sequence given out.
+    /// The newest sequence number allocated.
     pub(crate) last_sequence: u64,
     /// Applied indexes as of the last write.
     pub(crate) applied: BTreeMap<OriginId, u64>,
@@ -92,21 +92,22 @@ impl fmt::Debug for Inner {
 }
 
 impl Lsm {
-    /// Opens the tree in `dir`, creating it if there is none; removes what a crash left behind.
+    /// Opens or creates the tree in `dir`, and removes any files left by a crash.
     ///
     /// # Errors
-    /// `InvalidOptions`, `InUse`, `NewerFormat`; `Corruption` of CURRENT or the MANIFEST, or if a
-    /// table is missing. Damaged tables show when they are read.
+    /// Returns `InvalidOptions`, `InUse` or `NewerFormat`. Returns `Corruption` if CURRENT or the
+    /// MANIFEST is damaged, or if a table is missing. Damage within a table is detected when the
+    /// table is read.
     pub fn open(env: Arc<dyn Env>, dir: &Path, options: LsmOptions) -> Result<Lsm, LsmError> {
         let inner = open::open(env, dir, options)?;
         Ok(Lsm { inner })
     }
 
-    /// The durable applied indexes of the tree in `dir`, without opening it and without changing
-    /// anything; `None` if there is no tree. The caller sees to it that nobody works in it.
+    /// Returns the durable applied indexes of the tree in `dir`, or `None` if there is no tree,
+    /// without opening or modifying it. The caller must ensure that the directory is not in use.
     ///
     /// # Errors
-    /// Those of [`Lsm::open`] by which the directory cannot be used.
+    /// Returns the errors of [`Lsm::open`] that indicate an unusable directory.
     pub fn look(
         env: &Arc<dyn Env>,
         dir: &Path,
@@ -114,13 +115,13 @@ impl Lsm {
         open::look(env, dir)
     }
 
-    /// Makes a batch visible, in memory. It is durable once [`Lsm::flushed`] has reached its
-    /// applied indexes. Never waits for I/O and never refuses for lack of room; ask
+    /// Applies a batch in memory and makes it visible. It is durable once [`Lsm::flushed`] reaches
+    /// its applied indexes. This never waits for I/O and never fails for lack of room, so check
     /// [`Lsm::pressure`] before admitting work.
     ///
     /// # Errors
-    /// `InvalidInput` for a key or value that is too long or an applied index that goes back;
-    /// nothing was written then. `Final` and `Closed`.
+    /// Returns `InvalidInput`, without writing anything, if a key or value is too long or an
+    /// applied index decreases. Returns `Final` or `Closed` if the tree has failed or is closed.
     pub fn write(&self, batch: &WriteBatch) -> Result<Sequence, LsmError> {
         self.inner.check()?;
         batch.validate()?;
@@ -143,10 +144,10 @@ impl Lsm {
             };
         }
         writer.last_sequence = last;
-        // Never back: an ingest announces its sequence without the write lock.
+        // Never lower the value: an ingest publishes its sequence without the write lock.
         self.inner.visible.fetch_max(last, Ordering::AcqRel);
         self.inner.counters.written(batch.bytes());
-        // Closed now and not by the next write, which the pressure of this one may keep out for ever.
+        // Seal here, not in the next write, which this write's pressure could block forever.
         if state.active.bytes() >= self.inner.options.memtable_bytes_max
             || state.active.is_fragmented()
         {
@@ -155,58 +156,58 @@ impl Lsm {
         Ok(Sequence(last))
     }
 
-    /// The state as of now; everything written before the call is in it.
+    /// Returns a snapshot that includes all writes completed before the call.
     pub fn snapshot(&self) -> Snapshot {
-        // The state first: a newer visible sequence than the state's hides nothing.
+        // Load the state first: a newer visible sequence hides none of its entries.
         let state = self.inner.state();
         Snapshot::new(state, self.inner.visible.load(Ordering::Acquire))
     }
 
-    /// What would be found after a crash now: the state without what is in memory only.
+    /// Returns a snapshot of the state that would survive a crash, which excludes the memtables.
     pub fn flushed_snapshot(&self) -> Snapshot {
         let state = self.inner.state();
         let visible = self.inner.visible.load(Ordering::Acquire);
         Snapshot::new(Arc::new(state.without_memtables()), visible)
     }
 
-    /// The applied index of an origin, in memory; 0 for an unknown one.
+    /// Returns the in-memory applied index of an origin, or 0 if the origin is unknown.
     pub fn applied(&self, origin: OriginId) -> u64 {
         let writer = self.inner.writer.lock();
         writer.applied.get(&origin).copied().unwrap_or(0)
     }
 
-    /// The applied indexes that would be found after a crash now.
+    /// Returns the durable applied indexes, which would survive a crash.
     pub fn flushed(&self) -> BTreeMap<OriginId, u64> {
         BTreeMap::clone(&self.inner.flushed.load())
     }
 
-    /// The durable applied index of one origin; 0 for an unknown one.
+    /// Returns the durable applied index of an origin, or 0 if the origin is unknown.
     pub fn flushed_of(&self, origin: OriginId) -> u64 {
         let flushed = self.inner.flushed.load();
         flushed.get(&origin).copied().unwrap_or(0)
     }
 
-    /// Closes the active memtable, so that the next planned job flushes it. False if it is empty.
+    /// Seals the active memtable for the next planned flush. Returns `false` if it is empty.
     ///
     /// # Errors
-    /// `Final` and `Closed`.
+    /// Returns `Final` or `Closed` if the tree has failed or is closed.
     pub fn rotate(&self) -> Result<bool, LsmError> {
         self.inner.check()?;
         Ok(self.inner.rotate())
     }
 
-    /// Makes everything written so far durable: rotates and runs the flushes here. Waits for a
-    /// flush that another thread runs, so nobody may call this while sitting on an unrun
-    /// [`Job`].
+    /// Makes all earlier writes durable by sealing the active memtable and flushing on the calling
+    /// thread. It waits for any flush that is already claimed, so the caller must not hold a
+    /// [`Job`] that it has not run.
     ///
     /// # Errors
-    /// Those of [`Job::run`].
+    /// Same as [`Job::run`].
     pub fn flush(&self) -> Result<(), LsmError> {
         self.inner.flush()
     }
 
-    /// The most urgent piece of background work that nobody works on yet. Flushes come first, for
-    /// they free memory; then compactions; then the removal of files.
+    /// Claims and returns the most urgent unclaimed background job. Flushes come first because they
+    /// free memory, then compactions, then file removal.
     pub fn plan(&self) -> Option<Job> {
         self.plan_brief().or_else(|| {
             self.inner.check().ok()?;
@@ -214,9 +215,9 @@ impl Lsm {
         })
     }
 
-    /// Work that must not wait behind a long compaction and takes no longer than a flush: the flush
-    /// that is due, if nobody runs one, or else a merge of small tables of level 0. For a thread that
-    /// does nothing else.
+    /// Claims a short job that must not wait behind a long compaction: a due flush if none is
+    /// running, or else a merge of small level 0 tables. Neither takes longer than a flush.
+    /// Intended for a dedicated thread.
     pub fn plan_brief(&self) -> Option<Job> {
         self.inner.check().ok()?;
         reclaim::rotate_if_due(&self.inner);
@@ -224,10 +225,10 @@ impl Lsm {
         job::plan_flush(&self.inner).or_else(|| job::plan_small_merge(&self.inner))
     }
 
-    /// Runs jobs here until none is due.
+    /// Runs jobs on the calling thread until none is due.
     ///
     /// # Errors
-    /// The first one of a job.
+    /// Returns the error of the first job that fails.
     pub fn settle(&self) -> Result<(), LsmError> {
         while let Some(job) = self.plan() {
             job.run()?;
@@ -235,10 +236,11 @@ impl Lsm {
         Ok(())
     }
 
-    /// Lets every table that stands here now go through the compaction filter once more, when
-    /// nothing else is due: entries that expire where nobody writes are compacted by nothing else.
-    /// To be called now and then (it writes all tables anew), as the standalone store does; forgotten
-    /// when the tree is closed. Does nothing without a filter.
+    /// Schedules every existing table for another pass through the compaction filter, at the lowest
+    /// priority. Nothing else compacts expired entries in ranges that receive no writes.
+    ///
+    /// Call this periodically, as the standalone store does, but note that it rewrites all tables.
+    /// The request is not persisted. Does nothing without a filter.
     pub fn revisit(&self) {
         if self.inner.options.compaction_filter.is_some() {
             let next = self.inner.next_file.load(Ordering::Relaxed);
@@ -247,75 +249,75 @@ impl Lsm {
         }
     }
 
-    /// By which to wait until there may be something to do.
+    /// Returns the handle with which workers wait for new work.
     pub fn changes(&self) -> Changes {
         self.inner.context.changes.clone()
     }
 
-    /// After how long there may be work that no change tells of: a memtable that is flushed for its
-    /// deletes, so that their space comes free though no more is written, or compactions that wait
-    /// for space. `None`: none will come.
+    /// Returns the time after which work may become due without a change notification, or `None` if
+    /// none will. Such work is a flush that frees deleted space after writes have stopped, or a
+    /// compaction that is waiting for disk space.
     pub fn work_due_in(&self) -> Option<Duration> {
         let due = reclaim::due_in(&self.inner);
         let checked = self.inner.space.next_check();
         due.into_iter().chain(checked).min()
     }
 
-    /// Whether compactions are due for which the disk has no room.
+    /// Returns whether due compactions are waiting for disk space.
     pub fn waits_for_space(&self) -> bool {
         self.inner.space.next_check().is_some()
     }
 
-    /// How hard admission should brake.
+    /// Returns the current back-pressure on writes.
     pub fn pressure(&self) -> Pressure {
         pressure::measure(&self.inner.state.load(), &self.inner.options)
     }
 
-    /// Drops ranges and takes in finished tables in one durable step; everything that was written
-    /// into the ranges before is durable then, too. The caller writes nothing into the ranges (nor
-    /// for the origin) while this runs. Doing it again after a crash is fine.
+    /// Drops ranges and ingests finished tables in one durable step. Earlier writes to those ranges
+    /// also become durable. The caller must not write to the ranges or for the origin during the
+    /// call. It is safe to repeat the call after a crash.
     ///
-    /// Like [`Lsm::flush`] it may wait for a flush that another thread runs.
+    /// Like [`Lsm::flush`], this may wait for a flush on another thread.
     ///
     /// # Errors
-    /// `InvalidInput` for tables that overlap or were not made by [`SstWriter`](crate::SstWriter),
-    /// `Corruption` if one does not verify; nothing has changed then.
+    /// Returns `InvalidInput` if tables overlap or are not from [`SstWriter`](crate::SstWriter),
+    /// and `Corruption` if one fails verification. In both cases nothing is changed.
     pub fn ingest(&self, ingest: &Ingest) -> Result<(), LsmError> {
         self.inner.note(ingest::run(&self.inner, ingest))
     }
 
-    /// A copy of the tree, everything written so far included, in a new or empty directory on the
-    /// same file system, by hard links. It opens like any tree.
+    /// Copies the tree, including all earlier writes, into a new or empty directory on the same
+    /// file system, using hard links. The copy can be opened like any other tree.
     ///
     /// # Errors
-    /// `InvalidInput` if the directory is not empty.
+    /// Returns `InvalidInput` if the directory is not empty.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), LsmError> {
         self.inner.note(checkpoint::run(&self.inner, dir))
     }
 
-    /// The same for the keys of one of this tree's snapshots. The copy has no applied indexes.
+    /// Copies one of this tree's snapshots into `dir`. The copy has no applied indexes.
     ///
     /// # Errors
-    /// As [`Lsm::checkpoint`].
+    /// Same as [`Lsm::checkpoint`].
     pub fn checkpoint_at(&self, snapshot: &Snapshot, dir: &Path) -> Result<(), LsmError> {
         checkpoint::of_snapshot(&self.inner, snapshot, dir)
     }
 
-    /// About how many bytes of tables hold `start..end` (an empty `end`: to the last key). What is
-    /// in memory does not count. May read index blocks; what cannot be read counts whole.
+    /// Returns the approximate size of `start..end` in tables, in bytes, excluding memtables. An
+    /// empty `end` means no upper bound. May read index blocks. An unreadable table counts in full.
     pub fn approximate_size(&self, start: &[u8], end: &[u8]) -> u64 {
         self.approximate_contents(start, end).bytes
     }
 
-    /// The same, with about how many entries of tables lie there: what newer ones hide and what
-    /// removes others counts, too. Of a table that reaches beyond the range, entries are taken to
-    /// be spread as its bytes are.
+    /// Returns the approximate size and entry count of `start..end` in tables, including
+    /// overwritten versions and deletes. For a table that extends beyond the range, entries are
+    /// assumed to be distributed like its bytes.
     pub fn approximate_contents(&self, start: &[u8], end: &[u8]) -> Contents {
         extent::contents(&self.inner.state().version, start, end)
     }
 
-    /// Returns about how many entries of `start..end` (an empty `end`: to the last key) are in memory,
-    /// overwritten and deleted ones included. Reads no file.
+    /// Returns the approximate number of memtable entries in `start..end`, including overwritten
+    /// and deleted ones. An empty `end` means no upper bound. Performs no I/O.
     pub fn approximate_entries_in_memory(&self, start: &[u8], end: &[u8]) -> u64 {
         let state = self.inner.state();
         state
@@ -324,46 +326,47 @@ impl Lsm {
             .sum()
     }
 
-    /// A key about in the middle of `start..end` (an empty `end`: to the last key) by bytes, those
-    /// in memory included: above `start`, below `end`, with something on either side. `None` when
-    /// it cannot tell, as for a range that is empty or holds little more than a block.
+    /// Returns a key that splits `start..end` roughly in half by size, including memtables. An
+    /// empty `end` means no upper bound. The key is strictly inside the range and has data on both
+    /// sides. Returns `None` if no such key is found, as in a range that is empty or holds little
+    /// more than a block.
     ///
-    /// Costs at most 63 index blocks, and a few thousand keys of the memtables. It reads no data
-    /// blocks, so what newer writes hide still counts.
+    /// Reads at most 63 index blocks and a few thousand memtable keys. It reads no data blocks, so
+    /// overwritten data still counts.
     pub fn approximate_middle(&self, start: &[u8], end: &[u8]) -> Option<Bytes> {
         extent::middle(&self.inner.state(), start, end)
     }
 
-    /// Reads every block of every table from disk and returns what does not verify; a table that
-    /// is damaged in several places is named once.
+    /// Verifies every block of every table on disk, and returns one error per damaged table.
     pub fn verify(&self) -> Vec<LsmError> {
         let state = self.inner.state();
         let results = state.version.files().map(|(_, file)| {
-            // Opened anew, so that what is in memory hides nothing.
+            // Reopen the table, so that its cached metadata cannot hide damage.
             file.open().and_then(|table| table.verify())
         });
         results.filter_map(Result::err).collect()
     }
 
-    /// Figures for the status page.
+    /// Returns the tree's statistics.
     pub fn statistics(&self) -> Statistics {
         statistics::gather(&self.inner)
     }
 
-    /// Lets every later write and job fail with [`LsmError::Closed`]. Snapshots stay readable.
+    /// Closes the tree, so that every later write and job fails with [`LsmError::Closed`].
+    /// Snapshots stay readable.
     pub fn close(&self) {
-        // A final error that came first stays the answer.
+        // An earlier fatal error takes precedence.
         self.inner.failure.get_or_init(|| LsmError::Closed);
     }
 
-    /// The settings it was opened with.
+    /// Returns the options that the tree was opened with.
     pub fn options(&self) -> &LsmOptions {
         &self.inner.options
     }
 }
 
 impl Writer {
-    /// The batch's moves of applied indexes, unless one goes back.
+    /// Returns the batch's applied index changes, or an error if an index would decrease.
     fn check_applied(
         &self,
         batch: &WriteBatch,
@@ -398,14 +401,14 @@ impl Inner {
         self.state.load_full()
     }
 
-    /// The first final error, if there was one.
+    /// Returns the first fatal error, if there was one.
     pub(crate) fn check(&self) -> Result<(), LsmError> {
         self.failure
             .get()
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Keeps a final error for everybody to see.
+    /// Records a fatal error for all later callers, and passes `result` through.
     pub(crate) fn note<T>(&self, result: Result<T, LsmError>) -> Result<T, LsmError> {
         if let Err(error) = &result
             && error.is_final()
@@ -427,7 +430,7 @@ impl Inner {
         self.note(synced.map_err(LsmError::from_sync))
     }
 
-    /// Closes the active memtable unless it is empty.
+    /// Seals the active memtable unless it is empty.
     pub(crate) fn rotate(&self) -> bool {
         let _writer = self.writer.lock();
         if self.state().active.is_empty() {
@@ -437,7 +440,7 @@ impl Inner {
         true
     }
 
-    /// The caller holds the write lock.
+    /// Replaces the active memtable with an empty one. The caller must hold the write lock.
     fn replace_active(&self) {
         let _structure = self.structure.lock();
         let old = self.state();
@@ -453,7 +456,7 @@ impl Inner {
         self.context.changes.note();
     }
 
-    /// Called whenever pressure may have reached or left its limit.
+    /// Updates the stall timer. Called whenever pressure may have reached or left its maximum.
     fn note_pressure(&self) {
         let pressure = pressure::measure(&self.state(), &self.options);
         self.stalls.note(&pressure, self.context.env.now());
@@ -485,7 +488,7 @@ impl Inner {
         }
     }
 
-    /// Two sequences for an ingest: of what it drops and of what it takes in.
+    /// Reserves an ingest's two sequence numbers, for its dropped ranges and its new tables.
     pub(crate) fn reserve_for_ingest(
         &self,
         applied: Option<(OriginId, u64)>,
@@ -506,14 +509,14 @@ impl Inner {
         self.writer.lock().applied.insert(origin, index);
     }
 
-    /// The durable state and a version that keeps its files.
+    /// Returns the durable state, and a version that keeps its files alive.
     pub(crate) fn durable_state(&self) -> (ManifestState, Arc<Version>) {
         let manifest = self.manifest.lock();
         (manifest.state().clone(), self.state().version.clone())
     }
 
-    /// Makes an edit durable, then lets readers see what it says: without the `flushed` memtables,
-    /// with the `added` tables, whose sequences up to `floor` are visible at once.
+    /// Makes an edit durable, then installs a state without the `flushed` memtables and with the
+    /// `added` tables. Sequence numbers up to `floor` become visible immediately.
     pub(crate) fn commit(
         &self,
         mut edit: VersionEdit,
@@ -521,8 +524,8 @@ impl Inner {
         flushed: &[Arc<Memtable>],
         floor: Option<u64>,
     ) -> Result<(), LsmError> {
-        // Held across I/O on purpose: whoever holds it is the single writer of the MANIFEST, and
-        // versions are installed in the order of their edits.
+        // The lock is deliberately held across I/O. Its holder is the single writer of the
+        // MANIFEST, and versions are installed in the order of their edits.
         let mut manifest = self.manifest.lock();
         self.check()?;
         edit.next_file = self.next_file.load(Ordering::Relaxed);
@@ -531,7 +534,8 @@ impl Inner {
             .and_then(|()| self.roll_if_large(&mut manifest))
             .and_then(|()| manifest.append(&edit));
         self.note(appended)?;
-        // Before the memtables leave the state: that is what whoever waits for a flush waits for.
+        // Publish the indexes before removing the memtables, because callers waiting for a flush
+        // treat the removal as its completion.
         self.flushed
             .store(Arc::new(manifest.state().applied.clone()));
         let removed: BTreeSet<u64> = edit.removed.iter().copied().collect();
@@ -563,7 +567,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Begins a new MANIFEST when the one in force is long.
+    /// Starts a new MANIFEST if the current one has reached its size limit.
     fn roll_if_large(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
         if manifest.size() < self.options.manifest_bytes_max {
             return Ok(());
@@ -577,7 +581,7 @@ impl Inner {
             Ok(new) => new,
             Err(error) => {
                 if !error.is_final() {
-                    // Whatever stays behind is removed at the next start.
+                    // If this fails, the file is removed at the next startup.
                     let _ = context.env.remove_file(&path);
                 }
                 return Err(error);

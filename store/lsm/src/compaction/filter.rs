@@ -1,24 +1,25 @@
-//! What a compaction may leave out though nothing deleted it.
+//! Compaction filters, which drop entries that were never explicitly deleted.
 
 use std::fmt::Debug;
 use std::ptr;
 
-/// Decides which values have outlived their use, such as those whose expiry has passed.
+/// Identifies obsolete values, such as expired ones, for compactions to drop.
 ///
-/// A compaction asks it about the newest version of a key when nothing older of that key is left
-/// below, so what it drops uncovers nothing. Nobody can tell when, or whether, it is asked: readers
-/// have to hide what it would drop, and whatever it once dropped must stay out of use. Snapshots
-/// keep the tables they were taken from, so one that was taken before shows what it showed.
+/// A compaction applies the filter to the newest version of a key when no older version remains in
+/// lower levels, so dropping an entry never exposes an older one. There is no guarantee of when or
+/// whether the filter runs. Readers must therefore hide the entries that it would drop, and an
+/// entry that it has once dropped must never become valid again. Snapshots retain their tables, so
+/// an existing snapshot is not affected.
 ///
-/// The answer may depend on the entry and on what the filter was told (the time up to which
-/// everything expired may go), never on a clock or on chance: replicas and simulations shall drop
-/// the same.
+/// The result may depend on the entry and on explicit inputs to the filter, such as the time up to
+/// which expired entries may be dropped. It must not depend on a clock or on randomness, so that
+/// all replicas and simulation runs drop the same entries.
 pub trait CompactionFilter: Debug + Send + Sync {
-    /// Whether this entry goes.
+    /// Returns whether the entry should be dropped.
     fn drops(&self, key: &[u8], value: &[u8]) -> bool;
 }
 
-/// Two filters are equal if they are one.
+/// Two filters are equal if they are the same object.
 impl PartialEq for dyn CompactionFilter {
     fn eq(&self, other: &dyn CompactionFilter) -> bool {
         ptr::addr_eq(self, other)

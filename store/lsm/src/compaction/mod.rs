@@ -1,5 +1,5 @@
-//! Merging tables downwards: what to merge ([`pick()`], pure) and the merge itself, in one part or
-//! in several at once.
+//! Compaction: choosing the tables to merge ([`pick()`], a pure function) and merging them, in one
+//! part or in several concurrent parts.
 
 mod filter;
 mod pick;

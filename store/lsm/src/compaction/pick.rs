@@ -1,27 +1,32 @@
-//! Chooses the next compaction. Pure: a version, the options and what is being worked on go in,
-//! a choice comes out.
+//! Chooses the next compaction, as a pure function of the version, the options and the jobs in
+//! progress.
 //!
 //! # Levels
 //!
-//! The last level holds nearly all data and has no limit. Going up from it every level may hold
-//! `level_multiplier` times less, until that would be less than `level_base_bytes`: that level is
-//! the *base*, into which level 0 is merged, and the levels between stay empty. So the tree has as
-//! few levels as its size asks for, and nine tenths of it are in the last one.
+//! The last level holds nearly all data and has no size limit. Each level above it has a target
+//! `level_multiplier` times smaller than the next. The level at which the target falls to
+//! `level_base_bytes` or less is the *base* level. Level 0 is merged into the base level, and the
+//! levels in between stay empty. The tree therefore has as few levels as its size requires, with
+//! nine tenths of the data in the last one.
 //!
 //! # Order of choice
 //!
-//! Level 0 by its number of tables, the others by how far they are over their target, the worst
-//! first. But small tables of level 0 (a flush is forced by whoever needs one, such as a snapshot that
-//! is taken in) are merged with each other before anything else: going down they would drag along far
-//! more than they hold, and while that goes on back-pressure would come of nothing but their number.
-//! In a level the table that drags the least of the next level along. When nothing is over
-//! its target, tables with range tombstones or mostly deletes go down, so that what was deleted
-//! frees its space; and when nobody works, the levels above the last are emptied until they hold
-//! little beside it, for they may be newer versions of what is in it. Last of all come the tables of a
-//! [sweep](crate::sweep), and those that are to go through the compaction filter again.
+//! Levels are compacted in order of urgency, which is the number of tables for level 0 and the
+//! excess over the target size for the others. Within a level, the table that overlaps the next
+//! level least is chosen.
 //!
-//! What there is no room for on the disk is not chosen. Where room is short, tables with deletes go
-//! down before anything else.
+//! Small tables in level 0, which result from forced flushes such as those for a snapshot ingest,
+//! are merged with each other first. Moving them down would rewrite far more data than they hold,
+//! and meanwhile their number alone would cause back-pressure.
+//!
+//! When no level is over its target, tables with range tombstones or mostly deletes are moved down
+//! to free the deleted space. When no job is running, the levels above the last are drained until
+//! they are small compared with it, because they may hold newer versions of its keys. The lowest
+//! priority goes to the tables of a [sweep](crate::sweep), and to those due for another pass
+//! through the compaction filter.
+//!
+//! A compaction is not chosen if its output does not fit on the disk. When disk space is low,
+//! tables with deletes have the highest priority.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -31,32 +36,33 @@ use crate::LsmOptions;
 use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
 
-/// The levels above the last may hold one part in so many of what it holds, before they are emptied
-/// into it when nobody works.
+/// The levels above the last are drained into it, when no job is running, once they exceed
+/// `1 / LAST_LEVEL_PARTS` of its size.
 const LAST_LEVEL_PARTS: u64 = 8;
 
-/// A table of level 0 is small up to one part in so many of a memtable.
+/// A level 0 table is small if its size is at most `1 / SMALL_PARTS` of a memtable.
 const SMALL_PARTS: u64 = 16;
 
-/// Room is short when so many tables of full size do not fit.
+/// Disk space is considered low when this many full-size tables do not fit.
 const SHORT_TABLES: u64 = 4;
 
-/// What somebody works on; nothing that touches it may be chosen.
+/// The tables and key range claimed by a running job. No conflicting compaction may be chosen.
 #[derive(Clone, Debug)]
 pub(crate) struct Busy {
-    /// First and last level touched.
+    /// The first and last level claimed.
     pub(crate) levels: (usize, usize),
-    /// Keys touched in these levels.
+    /// The key range claimed in these levels.
     pub(crate) range: KeyRange,
-    /// Tables that will be gone.
+    /// The tables that the job will remove.
     pub(crate) files: BTreeSet<u64>,
-    /// Bytes that it may still write.
+    /// Estimated size of the job's output, in bytes.
     pub(crate) output_bytes: u64,
 }
 
 impl Busy {
     pub(crate) fn meets(&self, levels: (usize, usize), range: &KeyRange) -> bool {
-        // What is merged within level 0 stays above everything that goes down from there.
+        // The output of a merge within level 0 stays above all tables that move down from that
+        // level.
         let is_level_zero = self.levels == (0, 0);
         let meets = self.levels.0 <= levels.1 && levels.0 <= self.levels.1;
         meets && !is_level_zero && self.range.overlaps(range)
@@ -66,16 +72,16 @@ impl Busy {
 /// A compaction to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Choice {
-    /// The upper level.
+    /// The source level.
     pub(crate) from: usize,
-    /// The level the result goes to; that of the inputs, too, where they are level 0's newest or the
-    /// last level's.
+    /// The output level. It equals `from` when merging the newest tables of level 0 or rewriting a
+    /// table of the last level.
     pub(crate) to: usize,
     /// Tables to merge, with their level.
     pub(crate) inputs: Vec<(usize, Arc<TableFile>)>,
-    /// All keys of the inputs.
+    /// The key range that covers all inputs.
     pub(crate) range: KeyRange,
-    /// Whether the one input can be renamed into the next level instead of being rewritten.
+    /// Whether the single input can be moved to the next level without being rewritten.
     pub(crate) is_move: bool,
 }
 
@@ -89,7 +95,8 @@ impl Choice {
         }
     }
 
-    /// About how many bytes it writes: a delete takes little, and removes what it deletes.
+    /// Returns the estimated output size in bytes, assuming that each delete is small and removes
+    /// one value.
     pub(crate) fn output_bytes(&self) -> u64 {
         if self.is_move {
             return 0;
@@ -107,12 +114,12 @@ impl Choice {
     }
 }
 
-/// How large each level may be.
+/// The target size of each level.
 struct Targets {
-    /// Where level 0 is merged into.
+    /// The level into which level 0 is merged.
     base: usize,
     bytes: Vec<u64>,
-    /// Bytes that a compaction may write.
+    /// Maximum output size of a compaction, in bytes.
     room: u64,
 }
 
@@ -142,7 +149,7 @@ fn targets(version: &Version, options: &LsmOptions) -> Targets {
     }
 }
 
-/// Bytes that have to be merged before every level is within its target.
+/// Returns the bytes that must be compacted to bring every level within its target.
 pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
     let targets = targets(version, options);
     let level_zero = version.level(0);
@@ -159,7 +166,8 @@ pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
     waiting + over.sum::<u64>()
 }
 
-/// The most urgent compaction that touches nothing busy and writes no more than there is room for.
+/// Returns the most urgent compaction that does not conflict with `busy` and writes at most `room`
+/// bytes.
 pub(crate) fn pick(
     version: &Version,
     options: &LsmOptions,
@@ -180,7 +188,8 @@ pub(crate) fn pick(
         return Some(choice);
     }
     let small = || pick_small(version, options, busy, room, pending_from);
-    // Where back-pressure begins, the way down goes first: small merges alone would never end.
+    // Once back-pressure starts, moving tables down takes priority, because small merges alone
+    // would never end.
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
     if let Some(choice) = (!is_urgent).then(small).flatten() {
         return Some(choice);
@@ -211,13 +220,17 @@ pub(crate) fn pick(
         .or_else(|| pick_for_space(version, options, &targets, busy))
 }
 
-/// The newest tables of level 0 become one of that level, if they are many and small. Each is small
-/// or no larger than the newer ones together, so that little is not merged into much again and again
-/// (which counts no more where back-pressure begins), and together they are no more than a memtable.
-/// Tables older than these may be on their way down meanwhile: these stay above them.
+/// Picks a merge of the newest level 0 tables into one level 0 table, if there are enough small
+/// ones.
 ///
-/// Flushes and ingests may still bring sequences from `pending_from` on. Tables that reach so far are left out:
-/// level 0 is ordered by largest sequence, so the result would carry old versions past newer ones.
+/// Each input must be small, or no larger than all newer inputs combined, so that a large table is
+/// not rewritten repeatedly to add little data. This rule is waived under back-pressure. The inputs
+/// together are no larger than a memtable. Older tables may be moving down concurrently, and the
+/// output stays above them.
+///
+/// Pending flushes and ingests may still add sequence numbers from `pending_from` onwards, so
+/// tables that reach it are excluded. Level 0 is ordered by largest sequence number, and merging
+/// such a table would move old versions ahead of newer ones.
 pub(crate) fn pick_small(
     version: &Version,
     options: &LsmOptions,
@@ -255,7 +268,8 @@ pub(crate) fn pick_small(
     })
 }
 
-/// The lowest level above the last that holds anything goes down, if they all hold too much.
+/// Picks a compaction from the deepest non-empty level above the last, if those levels together
+/// hold too much data.
 fn pick_for_space(
     version: &Version,
     options: &LsmOptions,
@@ -265,7 +279,7 @@ fn pick_for_space(
     let last = version.level_count() - 1;
     let above: u64 = (0..last).map(|level| version.level_bytes(level)).sum();
     let held = version.level_bytes(last);
-    // What fits into a memtable is not worth the work.
+    // Less than a memtable of data is not worth compacting.
     let enough = options.memtable_bytes_max.max(held / LAST_LEVEL_PARTS);
     if held == 0 || above <= enough || !busy.is_empty() {
         return None;
@@ -275,8 +289,9 @@ fn pick_for_space(
         .find_map(|level| pick_in_level(version, options, targets, busy, level, |_| true))
 }
 
-/// Picks a table that is due for another reason than its level's size: one above the last level for which
-/// `goes_down` holds, or else one of the last level for which `is_rewritten` does.
+/// Picks a table that is due for a reason other than its level's size. Prefers a table above the
+/// last level that matches `goes_down`, and otherwise picks one in the last level that matches
+/// `is_rewritten`.
 pub(crate) fn pick_wanted(
     version: &Version,
     options: &LsmOptions,
@@ -308,7 +323,8 @@ pub(crate) fn pick_wanted(
     })
 }
 
-/// Whether going down frees what the table deletes.
+/// Returns whether the table has range tombstones or mostly deletes, so that moving it down frees
+/// space.
 fn is_stale(file: &TableFile) -> bool {
     let meta = file.meta();
     meta.range_tombstones > 0 || meta.deletes * 2 > meta.entries
@@ -323,7 +339,7 @@ fn free<'a>(
         .filter(|file| !busy.iter().any(|b| b.files.contains(&file.meta().number)))
 }
 
-/// A compaction out of a level that begins with a table for which `wanted` holds.
+/// Picks a compaction out of `level` that starts from a table matching `wanted`.
 fn pick_in_level(
     version: &Version,
     options: &LsmOptions,
@@ -334,8 +350,8 @@ fn pick_in_level(
 ) -> Option<Choice> {
     let files = version.level(level);
     if level == 0 {
-        // All of it, or all that is older than what somebody works on, for an older table must not
-        // stay above a newer one.
+        // Take all tables, or all that are older than the claimed ones, because an older table must
+        // not stay above a newer one.
         let taken = |file: &Arc<TableFile>| free(std::slice::from_ref(file), busy).next().is_none();
         let newest = files.iter().rposition(taken).map_or(0, |last| last + 1);
         let oldest = files.get(newest..).unwrap_or_default();
@@ -367,8 +383,8 @@ fn pick_in_level(
     })
 }
 
-/// Whether a table may become one of the last level as it is: one with deletes would keep them
-/// for ever, and one compressed for the levels above its size.
+/// Returns whether a table can move to the last level without a rewrite. Otherwise a table would
+/// keep its deletes permanently, or keep the weaker compression of the upper levels.
 fn may_be_last(file: &TableFile, options: &LsmOptions) -> bool {
     let meta = file.meta();
     meta.deletes == 0
@@ -376,7 +392,7 @@ fn may_be_last(file: &TableFile, options: &LsmOptions) -> bool {
         && (options.compression == options.compression_last_level || meta.sequence.is_some())
 }
 
-/// The compaction of these tables, unless somebody works where it would.
+/// Returns the compaction of these tables, or `None` if it conflicts with a running job.
 fn choice(
     version: &Version,
     options: &LsmOptions,

@@ -1,12 +1,13 @@
-//! Runs a compaction that was chosen, in one part or in several.
+//! Runs a chosen compaction, in one or more parts.
 //!
-//! A large compaction is cut into *parts*, disjoint ranges of keys with about as many bytes each.
-//! Whoever runs it takes one part after the other; other threads may join in and take parts, too.
-//! Whoever is through with the last part installs the result of all in one edit, so for readers
-//! and crashes there is one compaction, whoever did how much of it.
+//! A large compaction is split into *parts*: disjoint key ranges of about equal size. The thread
+//! that runs it takes one part after another, and other threads may join and take parts too. The
+//! thread that finishes the last part installs all results in one edit, so the compaction is atomic
+//! for readers and across crashes.
 //!
-//! A table of the lower level into which no newer key falls stays as it is. That is the common case in a store: a
-//! flush holds the states of regions and the keys of a few busy ones, so its range spans all idle ones.
+//! A table in the lower level is left unchanged if no newer key falls into its range. This is the
+//! common case in a store: a flush contains region states and the keys of a few busy regions, so
+//! its range spans all the idle ones.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -28,51 +29,52 @@ use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{TableFile, Version, VersionEdit, any_touches};
 
-/// A part holds at least so many times the size of an output table.
+/// Minimum size of a part, as a multiple of the output table size.
 const PART_TABLES_MIN: u64 = 2;
 
-/// Tables and the level they are for.
+/// Tables with their levels.
 type Tables = Vec<(usize, Arc<TableFile>)>;
 
-/// A claimed compaction, shared by all who work on it.
+/// A claimed compaction, shared by all threads that work on it.
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) choice: Choice,
     /// The version the choice was made from.
     version: Arc<Version>,
-    /// Set by the first who runs it.
+    /// The plan, computed by the first thread that runs the compaction.
     plan: OnceLock<Plan>,
     progress: Mutex<Progress>,
 }
 
-/// How it is done.
+/// The inputs, tombstones and part boundaries of a compaction.
 #[derive(Debug)]
 struct Plan {
-    /// Range deletes in the inputs.
+    /// The range tombstones in the inputs.
     tombstones: Fragments,
-    /// Those of them that go on into the outputs.
+    /// The range tombstones to write to the outputs.
     kept: Fragments,
-    /// Where one part ends and the next begins, rising.
+    /// The boundaries between parts, in ascending order.
     cuts: Vec<Bytes>,
-    /// Tables that a range delete took whole are not read.
+    /// The tables to read. Tables that a range tombstone covers completely are excluded.
     inputs: Tables,
-    /// Tables of the lower level that stay. Each is at the start of a part, so that no output spans it.
+    /// Tables of the lower level that are left unchanged. Each starts a part, so that no output
+    /// table spans it.
     spared: Vec<Arc<TableFile>>,
 }
 
 #[derive(Debug)]
 struct Progress {
-    /// Given back with the result.
+    /// The claim, released once the result is installed.
     claim: Option<RangeClaim>,
     /// The next part to take.
     next: usize,
-    /// Parts being worked on.
+    /// The number of parts in progress.
     running: usize,
-    /// What was built, by part.
+    /// The output tables of each finished part.
     built: Vec<(usize, Tables)>,
-    /// Sum of all parts.
+    /// The combined report of all finished parts.
     report: JobReport,
-    /// Why no more parts are taken.
+    /// The first error, after which no more parts are started.
     failed: Option<LsmError>,
 }
 
@@ -81,7 +83,7 @@ impl Plan {
         self.cuts.len() + 1
     }
 
-    /// Where a part begins and ends; `None`: nowhere.
+    /// Returns the start and end of a part. `None` means unbounded.
     fn bounds(&self, part: usize) -> (Option<&Bytes>, Option<&Bytes>) {
         let start = part.checked_sub(1).and_then(|before| self.cuts.get(before));
         (start, self.cuts.get(part))
@@ -105,7 +107,7 @@ impl Compaction {
         }
     }
 
-    /// Parts that nobody has taken; none before it has begun.
+    /// Returns the number of unclaimed parts, or 0 if the compaction has not started.
     pub(crate) fn parts_left(&self) -> usize {
         let progress = self.progress.lock();
         match self.plan.get() {
@@ -114,8 +116,9 @@ impl Compaction {
         }
     }
 
-    /// Works on it until no part is left to take. The report is of what was done here.
-    /// `pause` is told how long to pause, again and again, zero included; it may do so or not.
+    /// Runs parts until none is left, and returns a report of the work done by this call. Calls
+    /// `pause` periodically with the time to pause, which may be zero. The callback is free not to
+    /// pause.
     pub(crate) fn run(
         &self,
         inner: &Arc<Inner>,
@@ -125,7 +128,8 @@ impl Compaction {
             let moved = self.choice.inputs.iter();
             let moved = moved.map(|(_, f)| (self.choice.to, f.clone())).collect();
             inner.commit(self.edit(&moved), moved, &[], None)?;
-            // Given back when nothing is locked: who plans locks the jobs first, then the progress.
+            // Release the claim outside the lock, because planning locks the jobs before the
+            // progress.
             let claim = self.progress.lock().claim.take();
             drop(claim);
             return Ok(JobReport::default());
@@ -136,7 +140,7 @@ impl Compaction {
                 let plan = self.plan(inner)?;
                 let plan = self.plan.get_or_init(|| plan);
                 if plan.parts() > 1 {
-                    // There are parts for others now.
+                    // Notify other threads that they can take parts.
                     inner.context.changes.note();
                 }
                 plan
@@ -194,7 +198,7 @@ impl Compaction {
         let options = &inner.options;
         let parts = bytes / options.table_bytes_max.saturating_mul(PART_TABLES_MIN);
         let parts = match choice.to {
-            // A merge within level 0 is there to leave one table.
+            // A merge within level 0 must produce a single table.
             0 => 1,
             _ => parts.min(options.compaction_parts_max as u64) as usize,
         };
@@ -217,7 +221,8 @@ impl Compaction {
         })
     }
 
-    /// Whether a table of the lower level would only be copied.
+    /// Returns whether a table of the lower level can be left unchanged, because merging would only
+    /// copy it.
     fn may_spare(&self, inner: &Inner, file: &TableFile) -> Result<bool, LsmError> {
         let meta = file.meta();
         if meta.is_small(&inner.options) || meta.range_tombstones > 0 {
@@ -231,12 +236,13 @@ impl Compaction {
         Ok(!any_touches(upper.map(|(_, file)| file), &meta.range)?)
     }
 
-    /// The levels below the one that the result goes to.
+    /// Returns the levels below the output level.
     fn below(&self) -> Range<usize> {
         self.choice.to + 1..self.version.level_count()
     }
 
-    /// Whether older versions can only be in the levels below: level 0 may hold some, too.
+    /// Returns whether older versions can exist only in lower levels. This is false for level 0,
+    /// whose other tables may hold some.
     fn is_last_word(&self) -> bool {
         self.choice.to > 0
     }
@@ -251,7 +257,7 @@ impl Compaction {
         Some(progress.next - 1)
     }
 
-    /// Merges what the inputs hold of a part.
+    /// Merges the inputs within one part's key range.
     fn build(
         &self,
         inner: &Arc<Inner>,
@@ -300,7 +306,7 @@ impl Compaction {
         };
         let merge = &mut Merge::new(sources);
         let tables = build_tables(inner, merge, &output, nothing_below, &mut wrote)?;
-        // Parts are about equal, and nobody knows better.
+        // Estimate the bytes read by assuming that all parts are equal in size.
         let bytes: u64 = plan.inputs.iter().map(|(_, file)| file.meta().size).sum();
         let report = JobReport {
             bytes_read: bytes / plan.parts() as u64,
@@ -309,8 +315,8 @@ impl Compaction {
         Ok((report, tables))
     }
 
-    /// Installs the result if all parts are done, and nobody did so; gives up what was built if
-    /// one of them failed and nobody works on it any more.
+    /// Installs the result once all parts are done, unless another thread already has. If a part
+    /// failed, removes the output once no part is running.
     fn finish(&self, inner: &Arc<Inner>, plan: &Plan) -> Result<(), LsmError> {
         let (claim, mut built, report, failed) = {
             let mut progress = self.progress.lock();
@@ -338,7 +344,7 @@ impl Compaction {
         Ok(())
     }
 
-    /// Out with the inputs, in with these.
+    /// Returns the edit that replaces the inputs with `added`.
     fn edit(&self, added: &Tables) -> VersionEdit {
         let spared = self.plan.get().map_or(&[][..], |plan| &plan.spared);
         let inputs = self

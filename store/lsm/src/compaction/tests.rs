@@ -1,4 +1,4 @@
-//! What is chosen, situation by situation.
+//! Tests of which compaction is chosen in each situation.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

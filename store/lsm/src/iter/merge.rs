@@ -1,8 +1,8 @@
-//! Merges sorted sources into one order of internal keys.
+//! Merges sorted sources into one sequence of internal keys.
 //!
-//! A binary heap of source numbers, ordered by the sources' current keys, smallest first when
-//! walking forward, largest first when walking backward. No two sources hold the same internal
-//! key, for every change has a sequence of its own.
+//! The merge uses a binary heap of source indexes, ordered by the sources' current keys: smallest
+//! first when iterating forward, and largest first when iterating backward. No two sources hold the
+//! same internal key, because every change has its own sequence number.
 
 use std::cmp::Ordering;
 
@@ -12,11 +12,11 @@ use super::source::{Source, Step};
 use crate::LsmError;
 use crate::key;
 
-/// See the module. Stands on no entry at first.
+/// A merging iterator over several sources. It is initially unpositioned.
 #[derive(Debug)]
 pub(crate) struct Merge {
     sources: Vec<Source>,
-    /// Numbers of the sources that stand on an entry.
+    /// Indexes of the sources that are positioned at an entry.
     heap: Vec<usize>,
     forward: bool,
 }
@@ -53,22 +53,22 @@ impl Merge {
         self.rebuild(false, Step::Last)
     }
 
-    /// Goes to the first entry at or after `target` and looks forward from there.
+    /// Moves to the first entry at or after `target`, and sets the direction to forward.
     pub(crate) fn seek(&mut self, target: &[u8]) -> Result<(), LsmError> {
         self.rebuild(true, Step::Seek(target))
     }
 
-    /// Goes to the last entry before `target` and looks backward from there.
+    /// Moves to the last entry before `target`, and sets the direction to backward.
     pub(crate) fn seek_before(&mut self, target: &[u8]) -> Result<(), LsmError> {
         self.rebuild(false, Step::SeekBefore(target))
     }
 
-    /// One entry on in the direction it looks.
+    /// Moves one entry in the current direction.
     pub(crate) fn step(&mut self) -> Result<(), LsmError> {
         self.move_top(if self.forward { Step::Next } else { Step::Prev })
     }
 
-    /// One entry forward, or over several older versions of the key it stands on.
+    /// Moves one entry forward, possibly skipping older versions of the current key.
     pub(crate) fn step_over_versions(&mut self) -> Result<(), LsmError> {
         self.move_top(Step::OverVersions)
     }

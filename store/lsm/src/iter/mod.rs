@@ -1,9 +1,10 @@
-//! Keys and values of a snapshot in order.
+//! Ordered iteration over the keys and values of a snapshot.
 //!
-//! The merge yields every version of every key; an [`Iter`] shows of each key the newest version
-//! its snapshot may see, unless that is a delete or a range tombstone covers it. Walking forward
-//! the first visible version of a key decides and the merge stands on it; walking backward all
-//! versions of a key pass before it is shown, and the merge stands before them.
+//! The merge yields every version of every key. An [`Iter`] returns the newest version of each key
+//! that is visible to its snapshot, unless that version is a delete or is covered by a range
+//! tombstone. When iterating forward, the first visible version decides, and the merge stays
+//! positioned at it. When iterating backward, all versions of a key are read first, and the merge
+//! is positioned before them.
 
 mod merge;
 mod source;
@@ -20,45 +21,45 @@ use crate::snapshot::Snapshot;
 use crate::sweep::SkipCounter;
 use crate::tombstone::Fragments;
 
-/// Old versions of a key that are stepped over; a seek passes the rest.
+/// Maximum number of old versions to step over before seeking past the rest.
 const VERSIONS_STEPPED_MAX: usize = 16;
 
-/// Where an iterator stands.
+/// The position of an iterator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Position {
-    /// Not moved yet.
+    /// The iterator has not moved yet.
     Start,
-    /// On a key, and the merge on the version shown, looking forward.
+    /// At a key, with the merge at the returned version and moving forward.
     AtForward,
-    /// On a key, and the merge before all its versions, looking backward.
+    /// At a key, with the merge before all its versions and moving backward.
     AtBackward,
     /// Before the first key.
     Before,
-    /// Behind the last key.
+    /// After the last key.
     Behind,
 }
 
-/// A cursor over a [`Snapshot`], both directions. Owns what it needs, so it lives as long as it
-/// likes; the tables and memtables of the snapshot live with it.
+/// A bidirectional cursor over a [`Snapshot`]. It owns its data and keeps the snapshot's tables and
+/// memtables alive.
 ///
-/// After an error it stands on no key and should be positioned anew.
+/// After an error the iterator is not at any key and should be repositioned.
 #[derive(Debug)]
 pub struct Iter {
     /// Keeps the tables on disk until the iterator has opened them.
     snapshot: Snapshot,
     sequence: u64,
     merge: Merge,
-    /// Range tombstones of everything merged, inside the bounds.
+    /// The range tombstones of all sources, clipped to the bounds.
     tombstones: Fragments,
     lower: Bytes,
-    /// Empty: none.
+    /// The exclusive upper bound; empty for no bound.
     upper: Bytes,
-    /// The length of keys shown; `None`: any.
+    /// If set, only keys of this length are returned.
     key_len: Option<usize>,
     position: Position,
     key: Vec<u8>,
     value: Bytes,
-    /// What could not be read, where that is no error.
+    /// The unreadable parts of tables, when salvaging. If `None`, damage is an error.
     losses: Option<Losses>,
     skips: SkipCounter,
 }
@@ -87,12 +88,12 @@ impl Iter {
         }
     }
 
-    /// Hides versions that something lost may have replaced.
+    /// Hides versions that lost data may have replaced.
     pub(crate) fn salvaging(self, losses: Option<Losses>) -> Iter {
         Iter { losses, ..self }
     }
 
-    /// Shows keys of this length alone.
+    /// Restricts the iterator to keys of this length.
     pub(crate) fn of_length(self, key_len: usize) -> Iter {
         Iter {
             key_len: Some(key_len),
@@ -100,7 +101,8 @@ impl Iter {
         }
     }
 
-    /// Goes to the first key at or after `key`; false if there is none inside the bounds.
+    /// Moves to the first key at or after `key`. Returns `false` if there is none within the
+    /// bounds.
     pub fn seek(&mut self, key: &[u8]) -> Result<bool, LsmError> {
         self.leave(Position::Behind);
         let from = key.max(&self.lower);
@@ -109,23 +111,24 @@ impl Iter {
         self.find_forward()
     }
 
-    /// Goes to the last key at or before `key`; false if there is none inside the bounds.
+    /// Moves to the last key at or before `key`. Returns `false` if there is none within the
+    /// bounds.
     pub fn seek_back(&mut self, key: &[u8]) -> Result<bool, LsmError> {
         self.leave(Position::Before);
         if !self.upper.is_empty() && key >= self.upper.as_ref() {
             return self.last();
         }
-        // Behind every version of the key.
+        // This target sorts after every version of the key.
         self.merge.seek_before(&key::encode(key, 0, Kind::Delete))?;
         self.find_backward()
     }
 
-    /// Goes to the first key.
+    /// Moves to the first key.
     pub fn first(&mut self) -> Result<bool, LsmError> {
         self.seek(&[])
     }
 
-    /// Goes to the last key.
+    /// Moves to the last key.
     pub fn last(&mut self) -> Result<bool, LsmError> {
         self.leave(Position::Before);
         if self.upper.is_empty() {
@@ -137,8 +140,8 @@ impl Iter {
         self.find_backward()
     }
 
-    /// Goes to the following key; from the start position, or from before the first key, to the
-    /// first. Once it has returned false it stands behind the last key.
+    /// Moves to the next key, or to the first key if the iterator is new or before the first key.
+    /// After returning `false`, the iterator is positioned after the last key.
     #[expect(
         clippy::should_implement_trait,
         reason = "fallible, and does not hand out the item"
@@ -161,8 +164,8 @@ impl Iter {
         }
     }
 
-    /// Goes to the preceding key; from the start position, or from behind the last key, to the
-    /// last. Once it has returned false it stands before the first key.
+    /// Moves to the previous key, or to the last key if the iterator is new or after the last key.
+    /// After returning `false`, the iterator is positioned before the first key.
     pub fn prev(&mut self) -> Result<bool, LsmError> {
         match self.position {
             Position::Start | Position::Behind => self.last(),
@@ -180,24 +183,25 @@ impl Iter {
         }
     }
 
-    /// Whether it stands on a key.
+    /// Returns whether the iterator is at a key.
     pub fn valid(&self) -> bool {
         matches!(self.position, Position::AtForward | Position::AtBackward)
     }
 
-    /// The key it stands on; empty when it stands on none.
+    /// Returns the current key, or an empty slice if there is none.
     pub fn key(&self) -> &[u8] {
         if self.valid() { &self.key } else { &[] }
     }
 
-    /// The value it stands on; empty when it stands on none. Shares the bytes of the block or
-    /// memtable and keeps them alive.
+    /// Returns the current value, or an empty one if there is none. The value shares the memory of
+    /// its block or memtable and keeps it alive.
     pub fn value(&self) -> Bytes {
         self.value.clone()
     }
 
-    /// Reports that the caller skips the present key, and that the tree's
-    /// [compaction filter](crate::CompactionFilter) would drop it. A range in which reads skip many is compacted.
+    /// Reports that the caller is skipping the current key, and that the tree's [compaction
+    /// filter](crate::CompactionFilter) would drop it. A range in which reads skip many keys gets
+    /// compacted.
     pub fn mark_garbage(&mut self) {
         self.skips.live = self.skips.live.saturating_sub(1);
         self.skips.has_garbage = true;
@@ -209,13 +213,13 @@ impl Iter {
         self.skips.on_dead(&self.key, &self.snapshot.state.sweeps);
     }
 
-    /// Stands on no key from now on; `self.key` stays for those who look from there.
+    /// Leaves the current key. `self.key` is kept as the starting point of the next move.
     fn leave(&mut self, position: Position) {
         self.position = position;
         self.value = Bytes::new();
     }
 
-    /// Leaves all versions of `self.key` behind, looking forward.
+    /// Moves forward past all versions of `self.key`.
     fn skip_versions(&mut self) -> Result<(), LsmError> {
         let mut steps = 0;
         while self.merge.valid() && key::user(self.merge.key()) == self.key {
@@ -296,7 +300,7 @@ impl Iter {
         Ok(false)
     }
 
-    /// Whether this version of `self.key` gives it a value.
+    /// Returns whether this version of `self.key` is a visible value.
     fn shows(&self, sequence: u64, kind: u8) -> bool {
         kind == Kind::Put as u8
             && self.key_len.is_none_or(|len| len == self.key.len())

@@ -1,4 +1,4 @@
-//! What a merge merges: a memtable, a table, or a sorted level of tables.
+//! The inputs of a merge: memtables, tables and sorted levels of tables.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::skiplist;
 use crate::table::{Fetch, TableIter};
 use crate::version::TableFile;
 
-/// A sorted run of internal keys, walked in both directions.
+/// A bidirectional iterator over a sorted run of internal keys.
 #[derive(Debug)]
 pub(crate) enum Source {
     Memtable(skiplist::Iter),
@@ -71,30 +71,30 @@ impl Source {
     }
 }
 
-/// A move of a source.
+/// A cursor movement to apply to a source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step<'a> {
     First,
     Last,
     Next,
-    /// To the next entry, or over older versions of the same key where that is quick.
+    /// Moves to the next entry, skipping older versions of the same key if that is cheap.
     OverVersions,
     Prev,
-    /// To the first entry at or after the internal key.
+    /// Moves to the first entry at or after the internal key.
     Seek(&'a [u8]),
-    /// To the last entry before the internal key.
+    /// Moves to the last entry before the internal key.
     SeekBefore(&'a [u8]),
 }
 
-/// Walks tables that are sorted and disjoint; opens one at a time, when it gets there.
+/// An iterator over sorted, disjoint tables. It opens each table on reaching it.
 #[derive(Debug)]
 pub(crate) struct LevelIter {
     files: Vec<Arc<TableFile>>,
     fetch: Fetch,
-    /// The table it is in.
+    /// The index of the current table.
     index: usize,
     table: Option<TableIter>,
-    /// Where damage is noted and stepped over; `None`: it is an error.
+    /// If set, damage is recorded here and skipped. Otherwise it is an error.
     losses: Option<Losses>,
 }
 
@@ -109,7 +109,7 @@ impl LevelIter {
         }
     }
 
-    /// The same, stepping over what cannot be read. Forward only.
+    /// Makes the iterator skip unreadable data. Only forward iteration is supported then.
     pub(crate) fn salvaging(self, losses: Option<Losses>) -> LevelIter {
         LevelIter { losses, ..self }
     }
@@ -170,7 +170,7 @@ impl LevelIter {
                 self.skip_forward()
             }
             Step::SeekBefore(target) => {
-                // Every entry of a table behind the one that may hold the target is too large.
+                // All tables after the one that may hold the target contain only larger keys.
                 let last = self.files.len().checked_sub(1);
                 self.enter(last.map(|last| last.min(self.file_at(target))))?;
                 let sought = self.table.as_mut().map(|table| table.seek_before(target));

@@ -1,4 +1,5 @@
-//! How the bytes of a memtable are spread over its keys, for the search for the middle of a range.
+//! Estimates the distribution of a memtable's bytes over its keys, for finding the midpoint of a
+//! range.
 
 use bytes::Bytes;
 
@@ -7,16 +8,18 @@ use crate::key;
 use crate::skiplist::Entry;
 use crate::table::Stretch;
 
-/// What an entry takes besides its key and value, about.
+/// Approximate memory overhead of an entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
-/// A memtable up to this size, and so of at most 2048 entries, is walked instead.
+/// A memtable up to this size, which has at most 2048 entries, is scanned instead of using its
+/// samples.
 const WALK_BYTES_MAX: u64 = 256 << 10;
 
-/// Entries that are counted one by one.
+/// Maximum number of entries counted exactly before switching to an estimate.
 const COUNTED_MAX: u64 = 512;
 
 impl Memtable {
-    /// Returns about how many entries lie in `start..end` (an empty `end`: to the last key).
+    /// Returns the approximate number of entries in `start..end`. An empty `end` means no upper
+    /// bound.
     pub(crate) fn entries_between(&self, start: &[u8], end: &[u8]) -> u64 {
         let is_inside = |key: &[u8]| key >= start && (end.is_empty() || key < end);
         let first = self.list.seek(&key::encode_seek(start, key::SEQUENCE_MAX));
@@ -41,7 +44,8 @@ impl Memtable {
         entries
     }
 
-    /// Hands out stretches of its keys from `start` on (an empty `end`: to the last key).
+    /// Calls `each` with stretches that cover the keys in `start..end`. An empty `end` means no
+    /// upper bound.
     pub(crate) fn stretches(&self, start: &[u8], end: &[u8], mut each: impl FnMut(Stretch)) {
         if self.bytes() > WALK_BYTES_MAX {
             for key in self.samples.lock().iter() {
@@ -54,7 +58,8 @@ impl Memtable {
             return;
         }
         let seek = key::encode_seek(start, key::SEQUENCE_MAX);
-        // An entry belongs to the keys from its own on, so it counts into the stretch behind it.
+        // A split at a key puts its entry on the right, so the entry counts towards the stretch
+        // that follows the key.
         let mut open: Option<(Bytes, u64)> = None;
         for entry in std::iter::successors(self.list.seek(&seek), |entry| Entry::next(*entry)) {
             let user = Bytes::copy_from_slice(key::user(entry.key()));
@@ -72,7 +77,7 @@ impl Memtable {
             open = Some((user, bytes));
         }
         if let Some((after, bytes)) = open {
-            // Up to the end, whatever that is.
+            // Extend the last stretch past the end of the range.
             let mut last = end.max(&after).to_vec();
             last.push(0);
             each(Stretch {

@@ -1,7 +1,8 @@
-//! The entries of a skip list and the memory they stand in. All that is unsafe about the list is here.
+//! The memory layout and allocation of skip list entries. This module contains the list's unsafe
+//! pointer code.
 //!
-//! An entry is one piece of memory: [`Node`], a pointer to the next entry for each level that it is on, then
-//! the value if it is a shared one, the key, and the value if it is not.
+//! An entry is one contiguous piece of memory. It holds a [`Node`], one next pointer per level, the
+//! value's handle if the value is shared, the key, and the value's bytes if it is copied.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{self, NonNull};
@@ -11,28 +12,29 @@ use bytes::Bytes;
 
 use crate::prefetch::prefetch;
 
-/// Values up to this length are copied; longer ones are shared with their writer.
+/// Values up to this length are copied. Longer ones share the caller's allocation.
 pub(super) const COPIED_BYTES_MAX: usize = 512;
-/// The first chunk of memory; each next one is twice as long, up to the last of these lengths.
+/// Size of the first chunk, in bytes. Each further chunk is twice as large, up to
+/// `CHUNK_BYTES_MAX`.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// Bytes of an entry that are loaded ahead: its links and a short key.
+/// Bytes of an entry to prefetch, enough for its links and a short key.
 const PREFETCH_BYTES: usize = 128;
-/// Everything begins at multiples of this.
+/// Alignment of every entry.
 const ALIGN: usize = align_of::<Node>();
-/// The bit of an entry that a lookup has found.
+/// The flag that marks an entry as found by a lookup.
 const WAS_READ: u32 = 0x80;
 
 const _: () = assert!(ALIGN >= align_of::<Bytes>() && size_of::<Node>().is_multiple_of(ALIGN));
 
-/// How an entry begins.
+/// The header of an entry.
 #[repr(C)]
 struct Node {
-    /// The entry before this one; null: it is the first.
+    /// The previous entry, or null for the first entry.
     previous: AtomicPtr<Node>,
-    /// The entry that was added to its bucket of the hash index before it.
+    /// The entry previously added to the same bucket of the hash index.
     earlier_in_bucket: AtomicPlace,
-    /// The length of the key, shifted by a byte, [`WAS_READ`], and the levels that the entry is on.
+    /// The key's length shifted left by 8 bits, the [`WAS_READ`] flag, and the entry's height.
     shape: AtomicU32,
     value_bytes: u32,
 }
@@ -50,22 +52,22 @@ impl Node {
         (self.shape() % WAS_READ) as usize
     }
 
-    /// Whether the value stands elsewhere and belongs to others, too.
+    /// Returns whether the value is stored in a separate, shared allocation.
     fn is_shared(&self) -> bool {
         self.value_bytes as usize > COPIED_BYTES_MAX
     }
 }
 
-/// Where an entry stands. To be followed only while its [`Entries`] live.
+/// A pointer to an entry. It may be dereferenced only while its [`Entries`] is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place(NonNull<Node>);
 
-// SAFETY: an address; what it leads to changes by atomics alone.
+// SAFETY: a `Place` is only an address, and the entry it points to is mutated only through atomics.
 unsafe impl Send for Place {}
 // SAFETY: as above.
 unsafe impl Sync for Place {}
 
-/// A place or none, which the writer changes while readers look.
+/// An optional `Place` that the writer updates while readers load it.
 #[derive(Default)]
 #[repr(transparent)]
 pub(super) struct AtomicPlace(AtomicPtr<Node>);
@@ -82,25 +84,25 @@ impl AtomicPlace {
 
 impl Place {
     fn node(&self) -> &Node {
-        // SAFETY: places are made of complete entries, and those go last.
+        // SAFETY: places are created only for fully initialised entries, which are freed last.
         unsafe { self.0.as_ref() }
     }
 
-    /// What stands so many bytes behind the node.
+    /// Returns the address `bytes` bytes after the node.
     fn behind(self, bytes: usize) -> *mut u8 {
-        // SAFETY: all callers stay within the entry, which is one piece of memory.
+        // SAFETY: all callers stay within the entry, which is one contiguous piece of memory.
         unsafe { self.0.as_ptr().cast::<u8>().add(size_of::<Node>() + bytes) }
     }
 
-    /// The pointer to the next entry of a level.
+    /// Returns the pointer to the next entry on a level.
     fn link(&self, level: usize) -> &AtomicPtr<Node> {
         debug_assert!(level < self.node().height());
         let link = self.behind(level * size_of::<usize>());
-        // SAFETY: as many links stand there as the entry is high.
+        // SAFETY: the entry has one link there for each level of its height.
         unsafe { &*link.cast::<AtomicPtr<Node>>() }
     }
 
-    /// The levels that the entry is on.
+    /// Returns the number of levels that the entry is on.
     pub(super) fn height(self) -> usize {
         self.node().height()
     }
@@ -117,22 +119,22 @@ impl Place {
         self.height() * size_of::<usize>()
     }
 
-    /// The next entry of a level.
+    /// Returns the next entry on a level.
     pub(super) fn next(self, level: usize) -> Option<Place> {
         NonNull::new(self.link(level).load(Ordering::Acquire)).map(Place)
     }
 
-    /// Begins to load the next entry of a level into the processor's cache.
+    /// Prefetches the next entry on a level.
     pub(super) fn prefetch_next(self, level: usize) {
         prefetch(self.link(level).load(Ordering::Relaxed), PREFETCH_BYTES);
     }
 
-    /// The same for the entry before this one.
+    /// Prefetches the previous entry.
     pub(super) fn prefetch_previous(self) {
         prefetch(self.node().previous.load(Ordering::Relaxed), PREFETCH_BYTES);
     }
 
-    /// The entry before this one.
+    /// Returns the previous entry.
     pub(super) fn previous(self) -> Option<Place> {
         NonNull::new(self.node().previous.load(Ordering::Acquire)).map(Place)
     }
@@ -142,26 +144,27 @@ impl Place {
         self.node().previous.store(previous, Ordering::Release);
     }
 
-    /// The entry that was added to its bucket of the hash index before it.
+    /// Returns the link to the entry previously added to the same bucket of the hash index.
     pub(super) fn earlier_in_bucket(&self) -> &AtomicPlace {
         &self.node().earlier_in_bucket
     }
 
-    /// Puts a new entry behind this one on a level. Who sees it there sees all of it.
+    /// Links a new entry after this one on a level. A reader that sees the link also sees the
+    /// complete entry.
     pub(super) fn insert_behind(self, level: usize, new: Place) {
         let next = self.link(level).load(Ordering::Relaxed);
         new.link(level).store(next, Ordering::Relaxed);
         self.link(level).store(new.0.as_ptr(), Ordering::Release);
     }
 
-    /// The internal key. The caller knows how long the entry lives.
+    /// Returns the internal key. The caller must choose a lifetime that does not outlive the entry.
     pub(super) fn key<'a>(self) -> &'a [u8] {
         let value = match self.node().is_shared() {
             true => size_of::<Bytes>(),
             false => 0,
         };
         let start = self.behind(self.links_bytes() + value);
-        // SAFETY: it was written there before anybody knew of the entry, and does not change.
+        // SAFETY: the key was written there before the entry was published, and never changes.
         unsafe { std::slice::from_raw_parts(start, self.node().key_bytes()) }
     }
 
@@ -172,10 +175,10 @@ impl Place {
     pub(super) fn value(self) -> Bytes {
         let start = self.behind(self.links_bytes());
         if self.node().is_shared() {
-            // SAFETY: a whole `Bytes` stands there.
+            // SAFETY: a fully initialised `Bytes` is stored there.
             return unsafe { &*start.cast::<Bytes>() }.clone();
         }
-        // SAFETY: it stands behind the key, and does not change.
+        // SAFETY: the value is stored after the key, and never changes.
         let value = unsafe {
             let start = start.add(self.node().key_bytes());
             std::slice::from_raw_parts(start, self.value_bytes())
@@ -184,18 +187,18 @@ impl Place {
     }
 }
 
-/// Memory for entries: it grows, and goes as a whole.
+/// An arena for entries. It only grows, and is freed all at once.
 #[derive(Debug)]
 pub(super) struct Entries {
     chunks: Vec<(NonNull<u8>, Layout)>,
-    /// What is left of the newest chunk.
+    /// The start of the unused part of the newest chunk.
     free: *mut u8,
     left: usize,
     /// Entries whose value has to be dropped.
     shared: Vec<Place>,
 }
 
-// SAFETY: the memory belongs to this value, wherever that is.
+// SAFETY: this value owns the memory, whichever thread it is on.
 unsafe impl Send for Entries {}
 
 impl Entries {
@@ -208,8 +211,8 @@ impl Entries {
         }
     }
 
-    /// A complete entry that nothing leads to yet, and the memory that it takes. Its key is made of two
-    /// parts.
+    /// Allocates a complete but unlinked entry, whose key is the concatenation of the two parts.
+    /// Returns the entry and its memory use in bytes.
     pub(super) fn add(&mut self, height: usize, key: [&[u8]; 2], value: &Bytes) -> (Place, usize) {
         let is_shared = value.len() > COPIED_BYTES_MAX;
         let links = height * size_of::<usize>();
@@ -228,7 +231,8 @@ impl Entries {
             ),
             value_bytes: u32::try_from(value.len()).expect("values are limited"),
         };
-        // SAFETY: the memory is new, aligned, and long enough for all of this in this order.
+        // SAFETY: the memory is newly allocated, aligned, and large enough for all these writes in
+        // this order.
         unsafe {
             start.cast::<Node>().write(node);
             let mut at = start.add(size_of::<Node>());
@@ -261,14 +265,14 @@ impl Entries {
             let wanted = (last * 2).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
             let layout = Layout::from_size_align(wanted.max(bytes), ALIGN);
             let layout = layout.expect("keys and values are limited");
-            // SAFETY: its length is not 0.
+            // SAFETY: the layout's size is not 0.
             let chunk = NonNull::new(unsafe { alloc(layout) });
             let chunk = chunk.unwrap_or_else(|| handle_alloc_error(layout));
             self.chunks.push((chunk, layout));
             (self.free, self.left) = (chunk.as_ptr(), layout.size());
         }
         let start = self.free;
-        // SAFETY: as much is left of the chunk.
+        // SAFETY: at least `bytes` bytes remain in the chunk.
         self.free = unsafe { start.add(bytes) };
         self.left -= bytes;
         start
@@ -279,11 +283,11 @@ impl Drop for Entries {
     fn drop(&mut self) {
         for place in &self.shared {
             let value = place.behind(place.links_bytes()).cast::<Bytes>();
-            // SAFETY: it was written there once, and nobody comes after this.
+            // SAFETY: the value was written there once, and is never accessed after this.
             unsafe { ptr::drop_in_place(value) };
         }
         for (chunk, layout) in &self.chunks {
-            // SAFETY: it was allocated with this layout.
+            // SAFETY: the chunk was allocated with this layout.
             unsafe { dealloc(chunk.as_ptr(), *layout) };
         }
     }

@@ -1,6 +1,7 @@
-//! Searches for the places of several keys at once.
+//! Searches for the insertion points of several keys at once.
 //!
-//! A search mostly waits for memory. Several that take their steps in turn wait at the same time.
+//! A search mostly waits for memory. Interleaving the steps of several searches overlaps their
+//! waits.
 
 use std::hint::select_unpredictable;
 use std::sync::atomic::Ordering;
@@ -11,20 +12,21 @@ use super::entries::Place;
 use super::{HEIGHT_MAX, ListWriter};
 use crate::key::{self, TRAILER_BYTES};
 
-/// Searches at once: about as many loads as a processor keeps under way.
+/// Number of interleaved searches, about the number of loads that a CPU keeps in flight.
 pub(crate) const SEARCHES: usize = 16;
 
-/// A user key, and on each level an entry before all its versions. Later insertions leave that true.
+/// A user key and, on each level, an entry that precedes all its versions. Later insertions do not
+/// invalidate a hint.
 pub(crate) struct Hint<'a> {
     user: &'a [u8],
     before: [Place; HEIGHT_MAX],
-    /// Where the search stands, and how many levels it has left.
+    /// The search's current entry. `levels` is the number of levels left to search.
     place: Place,
     levels: usize,
 }
 
 impl ListWriter<'_> {
-    /// A hint for each key.
+    /// Returns a hint for each key.
     pub(crate) fn search<'a>(&self, users: impl Iterator<Item = &'a [u8]>) -> Vec<Hint<'a>> {
         let (place, levels) = (self.list.head, self.list.height.load(Ordering::Relaxed));
         let mut hints: Vec<_> = users
@@ -44,7 +46,8 @@ impl ListWriter<'_> {
                 let next = hint.place.next(level);
                 let goes_on = next
                     .is_some_and(|it| key::compare_users(key::user(it.key()), hint.user).is_lt());
-                // No branch: a wrong guess would also cancel the loads of the other searches.
+                // Avoid a branch, because a misprediction would also cancel the loads of the other
+                // searches.
                 hint.before[level] = hint.place;
                 hint.place = select_unpredictable(goes_on, next.unwrap_or(hint.place), hint.place);
                 hint.levels = level + usize::from(goes_on);
@@ -54,7 +57,7 @@ impl ListWriter<'_> {
         hints
     }
 
-    /// As [`ListWriter::insert`], for the key of a hint that this list gave.
+    /// Like [`ListWriter::insert`], but for the key of a hint returned by this list.
     pub(crate) fn insert_at(
         &mut self,
         hint: &Hint<'_>,
@@ -75,7 +78,8 @@ impl ListWriter<'_> {
             }
         }
         self.link(new, height);
-        // The higher levels were not brought up to this entry.
+        // Reset the cached insertion point, because its higher levels were not advanced to this
+        // entry.
         self.writer.before = [self.list.head; HEIGHT_MAX];
         bytes
     }

@@ -1,7 +1,7 @@
-//! A hash index over the keys of a skip list, which spares most searches and their cache misses.
+//! A hash index over the keys of a skip list, which avoids most searches and their cache misses.
 //!
-//! A bucket has a chain of its entries, the latest first, and a Bloom filter of their keys. The list is searched
-//! only if the filter passes and the chain is too long to walk.
+//! Each bucket has a chain of its entries, latest first, and a Bloom filter of their keys. The list
+//! is searched only if the filter matches and the chain is too long to scan.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,11 +10,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::entries::{AtomicPlace, Place};
 use crate::prefetch::prefetch;
 
-/// Bytes of the list for each bucket, which takes 16.
+/// Bytes of list capacity per bucket. A bucket itself takes 16 bytes.
 const LIST_BYTES_PER_BUCKET: u64 = 256;
 const BUCKETS_MAX: u64 = 1 << 20;
 
-/// See the module.
+/// A fixed-size hash table of entry chains.
 pub(super) struct Index(Box<[Bucket]>);
 
 struct Bucket {
@@ -23,14 +23,15 @@ struct Bucket {
 }
 
 impl Index {
-    /// For a list of about this size.
+    /// Creates an index for a list of about `list_bytes` bytes.
     pub(super) fn new(list_bytes: u64) -> Index {
         let count = (list_bytes / LIST_BYTES_PER_BUCKET).clamp(1, BUCKETS_MAX);
-        // SAFETY: zeros are an empty filter and a null pointer. Pages that stay empty take no memory this way.
+        // SAFETY: all zeros is an empty filter and a null pointer. This way, untouched pages use no
+        // memory.
         Index(unsafe { Box::new_zeroed_slice(count as usize).assume_init() })
     }
 
-    /// The bucket of a key, and its bits in the filter.
+    /// Returns a key's bucket and its bits in that bucket's filter.
     fn bucket(&self, user: &[u8]) -> (&Bucket, u64) {
         let hash = xxh3_64(user);
         let at = ((hash >> 32) * self.0.len() as u64) >> 32;
@@ -42,14 +43,16 @@ impl Index {
         prefetch(self.bucket(user).0, size_of::<Bucket>());
     }
 
-    /// `None` if the key has no entry; otherwise its latest one, or the entry of another key.
+    /// Returns `None` if the key has no entry. Otherwise returns the bucket's latest entry, which
+    /// may belong to another key.
     pub(super) fn candidate(&self, user: &[u8]) -> Option<Place> {
         let (bucket, bits) = self.bucket(user);
         let passes = bucket.filter.load(Ordering::Relaxed) & bits == bits;
         bucket.latest.load().filter(|_| passes)
     }
 
-    /// Notes an entry; for the one writer. Readers rely on it only once the entry's sequence is published.
+    /// Adds an entry. Only the writer may call this. Readers rely on the entry only once its
+    /// sequence number is published.
     pub(super) fn add(&self, user: &[u8], place: Place) {
         let (bucket, bits) = self.bucket(user);
         let filter = bucket.filter.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A walk through a skip list.
+//! Iteration over a skip list.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use super::entries::Place;
 use super::{HEIGHT_MAX, SkipList};
 use crate::key;
 
-/// Walks a list, in both directions.
+/// A bidirectional iterator over a skip list.
 #[derive(Debug)]
 pub(crate) struct Iter {
     list: Arc<SkipList>,
-    /// `None`: nowhere.
+    /// The current entry, if any.
     at: Option<Place>,
 }
 
@@ -41,12 +41,12 @@ impl Iter {
         self.at = self.list.last();
     }
 
-    /// Goes to the first entry at or after an internal key.
+    /// Moves to the first entry at or after an internal key.
     pub(crate) fn seek(&mut self, internal: &[u8]) {
         self.at = self.list.seek(internal).map(|entry| entry.place);
     }
 
-    /// Goes to the last entry before an internal key.
+    /// Moves to the last entry before an internal key.
     pub(crate) fn seek_before(&mut self, internal: &[u8]) {
         let before = self.list.find(internal, |_, _| ());
         self.at = (before != self.list.head).then_some(before);
@@ -57,7 +57,8 @@ impl Iter {
         self.at.inspect(|at| at.prefetch_next(0));
     }
 
-    /// Goes behind the older versions of the key it stands on. The upper levels lead over most of them.
+    /// Moves past the older versions of the current key, using the upper levels to skip most of
+    /// them.
     pub(crate) fn next_key(&mut self) {
         let Some(mut at) = self.at else { return };
         let user = key::user(at.key());

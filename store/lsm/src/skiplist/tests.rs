@@ -157,7 +157,7 @@ fn readers_miss_nothing_beside_a_writer() {
     });
 }
 
-/// A value that tells when it is dropped.
+/// A value that counts its drops.
 struct Counted(Arc<AtomicUsize>, Vec<u8>);
 
 impl AsRef<[u8]> for Counted {

@@ -1,4 +1,4 @@
-//! Lookups of single keys: in the memtables, then in the tables, newest first.
+//! Point lookups, which search the memtables and then the tables, newest first.
 
 use std::sync::Arc;
 
@@ -10,22 +10,22 @@ use crate::key;
 use crate::table::{Fetch, Getter, Lookup};
 use crate::version::TableFile;
 
-/// What can be said about a key without I/O.
+/// The result of a lookup that performs no I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cached {
-    /// It has this value.
+    /// The key has this value.
     Found(Bytes),
-    /// It has none.
+    /// The key does not exist.
     Missing,
-    /// A block that is not in memory has to be read to know.
+    /// The result depends on a block that is not in memory.
     NeedsRead,
 }
 
 impl Snapshot {
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     ///
     /// # Errors
-    /// I/O and damage; both name the file.
+    /// Fails on an I/O error or corruption. The error names the file.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, LsmError> {
         match self.lookup(key, Fetch::Read)? {
             Cached::Found(value) => Ok(Some(value)),
@@ -34,26 +34,27 @@ impl Snapshot {
         }
     }
 
-    /// The value of a key as far as memory knows it. Does no I/O.
+    /// Looks up a key in memory only, without any I/O.
     ///
     /// # Errors
-    /// Damage found in a block that is in memory.
+    /// Fails if a cached block is corrupt.
     pub fn get_cached(&self, key: &[u8]) -> Result<Cached, LsmError> {
         self.lookup(key, Fetch::CacheOnly)
     }
 
-    /// Announces a lookup. Lookups mostly wait for memory; those that are announced together wait at the same time.
+    /// Prefetches the memory for a later lookup of `key`. Lookups mostly wait for memory, and
+    /// announcing several keys together overlaps those waits.
     pub fn announce(&self, key: &[u8]) {
         self.state.memtables().for_each(|it| it.prefetch(key));
     }
 
-    /// The values of several keys, in the order asked. Keys that stand in one block are found in it
-    /// together.
+    /// Returns the values of several keys, in the order of `keys`. Keys in the same block share one
+    /// block read.
     ///
     /// # Errors
-    /// As [`Snapshot::get`]; one key that cannot be read spoils all.
+    /// Same as [`Snapshot::get`]. One unreadable key fails the whole call.
     pub fn multi_get<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>, LsmError> {
-        // In key order those that meet in a block follow each other.
+        // Sort the keys so that those in the same block are adjacent.
         let mut order: Vec<usize> = (0..keys.len()).collect();
         order.sort_by(|&a, &b| keys[a].as_ref().cmp(keys[b].as_ref()));
         let mut asked: Vec<Asked<'_>> = order
@@ -83,7 +84,8 @@ impl Snapshot {
         Ok(asked.answer.unwrap_or(Cached::Missing))
     }
 
-    /// What the memtables, newest first, decide about a key; `None`: look further.
+    /// Looks up a key in the memtables, newest first. Returns `None` if the tables must be
+    /// searched.
     fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Result<Option<Cached>, LsmError> {
         for memtable in self.state.memtables() {
             asked.cover = asked.cover.max(memtable.cover(asked.user, self.sequence));
@@ -91,14 +93,14 @@ impl Snapshot {
                 return Ok(Some(decide(found.sequence, found.value, asked.cover)));
             }
             if asked.cover > 0 {
-                // All there is further on is older.
+                // All remaining sources are older than the range delete.
                 return Ok(Some(Cached::Missing));
             }
         }
         Ok(None)
     }
 
-    /// Asks the tables, newest first, about keys in their order.
+    /// Looks up sorted keys in the tables, newest first.
     fn look_into_tables(&self, asked: &mut [Asked<'_>], fetch: Fetch) -> Result<(), LsmError> {
         let version = &self.state.version;
         for file in version.level(0) {
@@ -127,13 +129,14 @@ impl Snapshot {
     }
 }
 
-/// A key and what is known about it so far.
+/// The state of one key's lookup.
 struct Asked<'a> {
     user: &'a [u8],
     sequence: u64,
-    /// The internal key to seek; made for the first table that is asked.
+    /// The internal key to seek, built when the first table is searched.
     seek: Option<Vec<u8>>,
-    /// The newest range delete that covers the key, among the sources looked at.
+    /// The sequence number of the newest range delete that covers the key in the sources searched
+    /// so far.
     cover: u64,
     answer: Option<Cached>,
 }
@@ -149,7 +152,7 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// Takes what a table decides; `getter` is of the table, if any key was looked up there.
+    /// Looks up the key in one table. `getter` caches that table's getter across keys.
     fn look_into(
         &mut self,
         file: &TableFile,

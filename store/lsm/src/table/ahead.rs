@@ -1,8 +1,8 @@
-//! Reads ahead of an iterator that walks forward.
+//! Read-ahead for forward iteration.
 //!
-//! Data blocks of a partition stand one behind the other. Once an iterator has read two of them in
-//! a row, the next read fetches more than one, then twice as much, up to a limit. Every block is
-//! verified when it is its turn. Blocks that are in the cache are not read at all.
+//! The data blocks of a partition are contiguous. Once an iterator reads two consecutive blocks,
+//! each read fetches several blocks, doubling in size up to a limit. Each block is verified when it
+//! is used. Cached blocks are not read.
 
 use bytes::Bytes;
 
@@ -10,23 +10,24 @@ use super::format::{BLOCK_TRAILER_BYTES, Handle};
 use super::reader::Table;
 use crate::LsmError;
 
-/// The first read ahead.
+/// Size of the first read-ahead, in bytes.
 const BYTES_MIN: usize = 16 << 10;
-/// No read is larger, unless one block is.
+/// Maximum size of a read, in bytes, unless a single block is larger.
 const BYTES_MAX: usize = 256 << 10;
-/// Between two data blocks there may be the filter and the index of a partition.
+/// Maximum gap between blocks that count as consecutive. A partition's filter and index may
+/// separate two data blocks.
 const GAP_MAX: u64 = 128 << 10;
 
-/// See the module. Belongs to one iterator over one table.
+/// The read-ahead state of one iterator over one table.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
-    /// Bytes of the file.
+    /// The buffered bytes of the file.
     window: Vec<u8>,
-    /// Where they stand in it.
+    /// The file offset of the buffer.
     offset: u64,
-    /// Where the last block read ends; 0 before the first.
+    /// The end offset of the last block read, or 0 before the first.
     expected: u64,
-    /// Size of the next read ahead.
+    /// Size of the last read-ahead, in bytes. The next one doubles it.
     bytes: usize,
     #[cfg(test)]
     reads: usize,
@@ -38,7 +39,7 @@ impl ReadAhead {
         self.reads
     }
 
-    /// The framed block, not verified yet; the handle lies inside the file.
+    /// Returns the framed, unverified block. The handle must be within the file.
     pub(super) fn read(&mut self, table: &Table, handle: Handle) -> Result<Bytes, LsmError> {
         let len = handle.len as usize + BLOCK_TRAILER_BYTES;
         let gap = handle.offset.checked_sub(self.expected);
@@ -63,7 +64,7 @@ impl ReadAhead {
         self.bytes = (self.bytes * 2).clamp(BYTES_MIN, BYTES_MAX);
         let rest = usize::try_from(table.size() - handle.offset).unwrap_or(usize::MAX);
         let wanted = self.bytes.max(len).min(rest);
-        // What stands behind the block may be unreadable, and nobody asked for it.
+        // The data after the block may be unreadable, which must not fail a read of this block.
         match table.read_bytes(handle.offset, wanted) {
             Ok(window) => self.window = window,
             Err(_) => return table.read_bytes(handle.offset, len).map(Bytes::from),
@@ -72,7 +73,8 @@ impl ReadAhead {
         Ok(Bytes::copy_from_slice(&self.window[..len]))
     }
 
-    /// A copy, for a block in the cache should not keep its neighbours alive.
+    /// Returns a copy of a buffered block, so that a cached block does not keep its neighbours
+    /// alive.
     fn in_window(&self, offset: u64, len: usize) -> Option<Bytes> {
         let start = usize::try_from(offset.checked_sub(self.offset)?).ok()?;
         let framed = self.window.get(start..)?.get(..len)?;

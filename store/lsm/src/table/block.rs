@@ -1,9 +1,9 @@
 //! Blocks of sorted entries with prefix compression.
 //!
-//! An entry is `shared`, `unshared`, `value length` (varints), the unshared part of the key, the
-//! value. Every so many entries a *restart* carries its whole key; the offsets of the restarts (u32
-//! each) and their count (u32) end the block. The shared prefix never reaches into the eight bytes
-//! of the trailer, so whoever reads may rewrite the trailer in place.
+//! An entry consists of `shared`, `unshared` and `value length` (varints), the unshared part of the
+//! key, and the value. At regular intervals, a *restart* entry stores its whole key. The block ends
+//! with the offsets of the restarts (u32 each) and their count (u32). The shared prefix never
+//! includes the eight-byte trailer, so a reader may rewrite the trailer in place.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -15,10 +15,10 @@ use crate::codec::{Malformed, Reader, put_varint};
 use crate::key::{self, TRAILER_BYTES};
 use crate::prefetch::prefetch;
 
-/// Bytes behind a restart that a seek loads ahead, at most.
+/// Maximum number of bytes that a seek prefetches after a restart.
 const PREFETCH_BYTES_MAX: usize = 2 << 10;
 
-/// Collects entries in rising order.
+/// A builder of a block from entries in ascending order.
 #[derive(Debug)]
 pub(crate) struct BlockBuilder {
     bytes: Vec<u8>,
@@ -44,7 +44,7 @@ impl BlockBuilder {
         self.restarts.is_empty()
     }
 
-    /// The size it would have now.
+    /// Returns the block's current encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len() + 4 * self.restarts.len() + 4
     }
@@ -68,7 +68,7 @@ impl BlockBuilder {
         self.last_key.extend_from_slice(internal);
     }
 
-    /// The block; the builder is empty afterwards.
+    /// Returns the encoded block and resets the builder.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
         let mut block = std::mem::take(&mut self.bytes);
         for restart in &self.restarts {
@@ -90,7 +90,7 @@ fn shared_prefix(a: &[u8], b: &[u8]) -> usize {
 #[derive(Debug)]
 pub(crate) struct Block {
     bytes: Bytes,
-    /// Where the entries end and the restarts begin.
+    /// The offset at which the entries end and the restart offsets begin.
     entries_end: usize,
     restart_count: usize,
 }
@@ -125,13 +125,13 @@ impl Block {
         let at = self.entries_end + 4 * index;
         let offset = Reader::new(self.bytes.get(at..).unwrap_or(&[])).u32()? as usize;
         if offset >= self.entries_end {
-            return Err(Malformed("a restart points behind the entries"));
+            return Err(Malformed("a restart points past the entries"));
         }
         Ok(offset)
     }
 
-    /// Begins to load the entries up to the next restart. Each says where the next one begins, so a walk would wait
-    /// for them one by one.
+    /// Prefetches the entries up to the next restart. Each entry's position depends on the previous
+    /// one, so a scan would otherwise wait for them one by one.
     fn prefetch_from(&self, restart: usize) -> Result<(), Malformed> {
         let start = self.restart(restart)?;
         let end = match restart + 1 < self.restart_count {
@@ -147,7 +147,7 @@ impl Block {
         let bytes = self
             .bytes
             .get(offset..self.entries_end)
-            .ok_or(Malformed("an entry begins behind the entries"))?;
+            .ok_or(Malformed("an entry begins past the entries"))?;
         let mut reader = Reader::new(bytes);
         let shared = reader.length()?;
         let unshared = reader.length()?;
@@ -164,7 +164,7 @@ impl Block {
         })
     }
 
-    /// The whole key of a restart.
+    /// Returns the whole key of a restart.
     fn restart_key(&self, index: usize) -> Result<&[u8], Malformed> {
         let entry = self.entry(self.restart(index)?)?;
         if entry.shared != 0 || entry.key.len() < TRAILER_BYTES {
@@ -174,27 +174,27 @@ impl Block {
     }
 }
 
-/// Where an entry's parts stand.
+/// The location of an entry's key and value in its block.
 struct Entry {
     shared: usize,
     key: Range<usize>,
     value: Range<usize>,
 }
 
-/// Walks a block in both directions.
+/// A bidirectional iterator over a block.
 #[derive(Debug)]
 pub(crate) struct BlockIter {
     block: Arc<Block>,
-    /// What to show instead of the sequence found (tables taken in from outside).
+    /// The sequence number that replaces the stored one, for ingested tables.
     sequence: Option<u64>,
-    /// Where the current entry begins; the end of the entries when on none.
+    /// The offset of the current entry, or the end of the entries if there is none.
     offset: usize,
     key: Vec<u8>,
     value: Range<usize>,
 }
 
 impl BlockIter {
-    /// Stands on no entry.
+    /// Creates an unpositioned iterator.
     pub(crate) fn new(block: Arc<Block>, sequence: Option<u64>) -> BlockIter {
         BlockIter {
             offset: block.entries_end,
@@ -265,7 +265,7 @@ impl BlockIter {
         Ok(())
     }
 
-    /// Goes to the first entry at or after `target`, in the order of what the block holds.
+    /// Moves to the first entry at or after `target`, comparing keys as they are stored.
     pub(crate) fn seek(&mut self, target: &[u8]) -> Result<(), Malformed> {
         let restart = self.last_restart_where(|block, index| {
             Ok(key::compare(block.restart_key(index)?, target) == Ordering::Less)
@@ -278,7 +278,8 @@ impl BlockIter {
         Ok(())
     }
 
-    /// Compares with the key as stored: a shown sequence stands for 0.
+    /// Compares the current key, as stored, with `target`. A replaced sequence number is stored
+    /// as 0.
     fn compare_stored(&self, target: &[u8]) -> Ordering {
         if self.sequence.is_none() {
             return key::compare(&self.key, target);
@@ -291,7 +292,8 @@ impl BlockIter {
             .then_with(|| stored.as_slice().cmp(target_trailer))
     }
 
-    /// The last restart for which `below` holds; it must hold for a prefix of them.
+    /// Returns the last restart for which `below` is true. `below` must be true for a prefix of the
+    /// restarts.
     fn last_restart_where(
         &self,
         below: impl Fn(&Block, usize) -> Result<bool, Malformed>,

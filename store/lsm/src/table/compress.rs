@@ -1,8 +1,8 @@
-//! What is inside a block's frame: the block as it is, or compressed.
+//! Block compression.
 //!
-//! A compressed block begins with the length (u32) of what it holds. That length is believed only
-//! up to [`RATIO_MAX`] times the compressed length, so that reading allocates nothing on the word
-//! of a damaged file; a block that would shrink by more is stored as LZ4, which cannot.
+//! A compressed block starts with its uncompressed length (u32). That length is trusted only up to
+//! [`RATIO_MAX`] times the compressed length, so that a damaged file cannot cause a huge
+//! allocation. A block that would shrink by more is stored as LZ4, which cannot exceed that ratio.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,19 +12,21 @@ use zstd::bulk;
 use crate::Compression;
 use crate::codec::{Malformed, Reader};
 
-/// How many times larger a block may be than its compressed form; LZ4's own limit is 255.
+/// Maximum ratio of a block's size to its compressed size. LZ4's own limit is 255.
 const RATIO_MAX: usize = 256;
-/// Slower ones gain little on blocks of a few KiB.
+/// The zstd level. Slower levels gain little on blocks of a few KiB.
 const ZSTD_LEVEL: i32 = 3;
-/// A block is stored as it is unless compression saves one part in so many: each read pays for it.
+/// Compression must save at least `1 / SAVED_PARTS` of a block, because every read pays for
+/// decompression.
 const SAVED_PARTS: usize = 8;
-/// After so many blocks in a row were stored as they are, only one in so many is tried.
+/// After this many consecutive uncompressed blocks, compression is attempted for only one in
+/// `TRIES` blocks.
 const TRIES: usize = 8;
 
-/// How the bytes of a frame are to be read; stands in the block's trailer.
+/// The encoding of a block, stored in its trailer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
-    /// As they are.
+    /// Uncompressed.
     Stored = 0,
     Lz4 = 1,
     Zstd = 2,
@@ -41,7 +43,7 @@ impl Codec {
     }
 }
 
-/// Compresses the blocks of one table; keeps what zstd needs from block to block.
+/// A compressor for the blocks of one table. It reuses its zstd context between blocks.
 #[derive(Default)]
 pub(super) struct Compressor {
     zstd: Option<bulk::Compressor<'static>>,
@@ -56,7 +58,7 @@ impl fmt::Debug for Compressor {
 }
 
 impl Compressor {
-    /// The compressed block, or `None` if it is best stored as it is.
+    /// Returns the compressed block, or `None` if it should be stored uncompressed.
     pub(super) fn compress(
         &mut self,
         block: &[u8],
@@ -78,14 +80,15 @@ impl Compressor {
         compressed
     }
 
-    /// `None` if it would not shrink.
+    /// Compresses a block with zstd. Returns `None` if it would not shrink.
     fn zstd(&mut self, block: &[u8]) -> Option<Vec<u8>> {
         let len = u32::try_from(block.len()).ok()?;
         if self.zstd.is_none() {
             self.zstd = bulk::Compressor::new(ZSTD_LEVEL).ok();
         }
         let compressor = self.zstd.as_mut()?;
-        // Room for what is smaller than the block and no more: the compressor gives up early.
+        // Limit the output to the block's size, so that the compressor stops early if the block
+        // does not shrink.
         let mut body = Vec::with_capacity(block.len());
         compressor.compress_to_buffer(block, &mut body).ok()?;
         let mut compressed = Vec::with_capacity(4 + body.len());
@@ -99,7 +102,7 @@ fn lz4(block: &[u8]) -> Option<(Codec, Vec<u8>)> {
     Some((Codec::Lz4, lz4_flex::block::compress_prepend_size(block)))
 }
 
-/// What [`Compressor::compress`] was given.
+/// Decompresses the output of [`Compressor::compress`].
 pub(super) fn uncompress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, Malformed> {
     let mut reader = Reader::new(bytes);
     let len = reader.u32()? as usize;
@@ -114,13 +117,13 @@ pub(super) fn uncompress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, Malforme
     };
     let block = block.ok_or(Malformed("a block does not uncompress"))?;
     if block.len() != len {
-        return Err(Malformed("a block has another size than it says"));
+        return Err(Malformed("a block's size differs from the recorded one"));
     }
     Ok(block)
 }
 
 thread_local! {
-    /// Costs more to make than a block to read, so every thread keeps one.
+    /// One decompressor per thread, because creating one costs more than reading a block.
     static ZSTD: RefCell<Option<bulk::Decompressor<'static>>> = const { RefCell::new(None) };
 }
 

@@ -1,4 +1,4 @@
-//! Which keys are out of reach when a block does not verify.
+//! Determines which keys are lost when a block fails verification.
 
 use bytes::Bytes;
 
@@ -8,8 +8,8 @@ use super::stretch::Stretch;
 use crate::key;
 
 impl Table {
-    /// What the data block at an offset holds, or the partition whose index stands there. `None` if
-    /// no key is found by way of it.
+    /// Returns the key range of the data block, or of the partition's index, at `offset`. Returns
+    /// `None` if no key depends on that offset.
     pub(crate) fn stretch_at(&self, offset: u64) -> Option<Stretch> {
         let stretches = self.partition_stretches();
         let mut partitions = self.partitions().iter().zip(stretches);

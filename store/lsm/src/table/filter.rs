@@ -1,8 +1,8 @@
 //! Binary fuse filters (Graf and Lemire, 2022) over the hashes of user keys or their prefixes.
 //!
-//! A filter may say "perhaps" for a key that is not there, never "no" for one that is. The
-//! construction can fail, and what it built is checked key by key before it is used; without a
-//! filter every lookup reads.
+//! A filter may have false positives but never false negatives. Construction can fail, so each new
+//! filter is checked against all its keys before use. Without a filter, every lookup reads the
+//! table.
 
 use tinykv_mutants::{Mutant, planted};
 use xorf::{BinaryFuse8, Descriptor, Filter as _};
@@ -17,12 +17,12 @@ pub(crate) struct Filter {
     fuse: BinaryFuse8,
 }
 
-/// The hash a filter knows a user key by, or what a rule leaves of it.
+/// Returns the filter hash of a user key, or of its prefix if a rule is given.
 pub(crate) fn hash(user: &[u8], rule: Option<&PrefixRule>) -> u64 {
     xxh3_64(rule.map_or(user, |rule| rule.prefix(user)))
 }
 
-/// The bytes of a filter over the hashes, or `None` if none can be built.
+/// Builds and encodes a filter over the hashes. Returns `None` if construction fails.
 pub(crate) fn build(mut hashes: Vec<u64>) -> Option<Vec<u8>> {
     hashes.sort_unstable();
     hashes.dedup();
@@ -47,7 +47,8 @@ pub(crate) fn build(mut hashes: Vec<u64>) -> Option<Vec<u8>> {
 }
 
 impl Filter {
-    /// Refuses any descriptor by which a lookup could leave the fingerprints.
+    /// Parses a filter, rejecting any descriptor that could make a lookup read outside the
+    /// fingerprints.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Filter, Malformed> {
         let mut reader = Reader::new(bytes);
         let descriptor = Descriptor {

@@ -10,12 +10,12 @@ use crate::codec::{Malformed, Reader, put_bytes, put_varint};
 /// The newest version of the table format.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 const MAGIC: u64 = u64::from_le_bytes(*b"TinyKVst");
-/// Bytes of the footer.
+/// Size of the footer, in bytes.
 pub(crate) const FOOTER_BYTES: usize = 60;
-/// Bytes behind every block: codec and checksum.
+/// Size of a block's trailer (codec and checksum), in bytes.
 pub(crate) const BLOCK_TRAILER_BYTES: usize = 5;
 
-/// Where a block stands, without its trailer. A length of 0: there is none.
+/// The offset and length of a block, excluding its trailer. A length of 0 means no block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Handle {
     pub(crate) offset: u64,
@@ -51,17 +51,17 @@ impl Handle {
     }
 }
 
-/// The end of a table.
+/// The fixed-size footer at the end of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
-    /// Random; goes into the checksum of every block of the file.
+    /// A random value that is included in the checksum of every block in the file.
     pub(crate) salt: u64,
     pub(crate) top_index: Handle,
     pub(crate) tombstones: Handle,
     pub(crate) properties: Handle,
 }
 
-/// Why a footer cannot be used.
+/// An error from decoding a footer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FooterError {
     Malformed(Malformed),
@@ -88,7 +88,7 @@ impl Footer {
         out
     }
 
-    /// The footer and its checksum, by which a version edit knows the file.
+    /// Decodes a footer. Also returns its checksum, which identifies the file in version edits.
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Footer, u32), FooterError> {
         let mut reader = Reader::new(bytes);
         let footer = Footer {
@@ -104,7 +104,7 @@ impl Footer {
         }
         let covered = bytes.get(..FOOTER_BYTES - 12).unwrap_or(&[]);
         if crc32c_append(0, covered) != checksum {
-            return Err(Malformed("the footer's checksum does not hold").into());
+            return Err(Malformed("the footer's checksum does not match").into());
         }
         if version > FORMAT_VERSION {
             return Err(FooterError::Newer(version));
@@ -118,8 +118,8 @@ fn checksum(salt: u64, offset: u64, framed: &[u8]) -> u32 {
     crc32c_append(crc32c_append(crc, &offset.to_le_bytes()), framed)
 }
 
-/// Appends the block as it stands at `offset` of a file: in its codec, with its trailer. Returns
-/// its length without the trailer.
+/// Appends an encoded block and its trailer, checksummed for `offset` in the file. Returns the
+/// block's length without the trailer.
 pub(super) fn frame_into(
     out: &mut Vec<u8>,
     (codec, body): (Codec, &[u8]),
@@ -135,7 +135,7 @@ pub(super) fn frame_into(
     u32::try_from(len).expect("keys and values are limited to far less than 4 GiB")
 }
 
-/// The block inside its frame, verified and uncompressed.
+/// Verifies a framed block and returns its uncompressed contents.
 pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Malformed> {
     let body_end = framed
         .len()
@@ -144,7 +144,7 @@ pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Ma
     let mut trailer = Reader::new(&framed[body_end..]);
     let codec = trailer.u8()?;
     if trailer.u32()? != checksum(salt, offset, &framed[..=body_end]) {
-        return Err(Malformed("the block's checksum does not hold"));
+        return Err(Malformed("the block's checksum does not match"));
     }
     match Codec::from_byte(codec)? {
         Codec::Stored => Ok(framed.slice(..body_end)),
@@ -152,37 +152,40 @@ pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Ma
     }
 }
 
-/// What is known about a table without reading its keys.
+/// A table's metadata, available without reading its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Properties {
-    /// Versions of keys.
+    /// The number of key versions.
     pub(crate) entries: u64,
-    /// Of these, deletes.
+    /// The number of those versions that are deletes.
     pub(crate) deletes: u64,
-    /// Fragments of range tombstones.
+    /// The number of range tombstone fragments.
     pub(crate) range_tombstones: u64,
-    /// Data blocks.
+    /// The number of data blocks.
     pub(crate) data_blocks: u64,
     /// Bytes of user keys and values.
     pub(crate) raw_bytes: u64,
-    /// Oldest sequence.
+    /// The oldest sequence number.
     pub(crate) smallest_sequence: u64,
-    /// Newest sequence.
+    /// The newest sequence number.
     pub(crate) largest_sequence: u64,
     /// The first user key, or the start of the first range tombstone.
     pub(crate) smallest: Bytes,
     /// The last user key, or the end of the last range tombstone.
     pub(crate) largest: Bytes,
-    /// Whether `largest` itself is not in the table (it is the end of a range tombstone).
+    /// Whether `largest` is exclusive, because it is the end of a range tombstone.
     pub(crate) largest_excluded: bool,
-    /// Whether it was made outside a tree, to be taken in: all sequences are 0.
+    /// Whether the table was written outside a tree for ingestion. If so, all stored sequence
+    /// numbers are 0.
     pub(crate) external: bool,
-    /// By what part of a key its filters know it; `None`: the whole.
+    /// The rule that extracts the prefixes in the table's filters, or `None` if they index whole
+    /// keys.
     pub(crate) prefix_rule: Option<PrefixRule>,
 }
 
 impl Properties {
-    /// Pairs of tag and bytes; unknown tags are skipped, missing ones are zero.
+    /// Encodes the properties as pairs of tag and bytes. Decoding skips unknown tags and defaults
+    /// missing ones to zero.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let numbers = [

@@ -1,4 +1,4 @@
-//! What the fuzzer does with the parts of a table; see [`crate::fuzzing`].
+//! Fuzz targets for the parts of a table; see [`crate::fuzzing`].
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::reader::decode_top_index;
 use crate::PrefixRule;
 use crate::key::{self, Kind};
 
-/// Walks a block in both directions and seeks in it.
+/// Iterates over a block in both directions and seeks in it.
 pub(crate) fn block(data: &[u8]) {
     let Ok(block) = Block::parse(Bytes::copy_from_slice(data)) else {
         return;
@@ -21,7 +21,8 @@ pub(crate) fn block(data: &[u8]) {
     let mut steps = 0;
     let mut moved = iter.first();
     while moved.is_ok() && iter.valid() {
-        // An entry takes three bytes at least, and what it shares is no longer than what was read.
+        // An entry takes at least three bytes, and its shared prefix is no longer than the bytes
+        // read so far.
         steps += 1;
         assert!(3 * steps <= data.len() && iter.key().len() <= data.len());
         assert!(iter.value().len() <= data.len());
@@ -46,7 +47,7 @@ pub(crate) fn block_seed() -> Vec<u8> {
     builder.finish()
 }
 
-/// Reads a footer whose checksum has been made to hold.
+/// Decodes a footer after giving it a valid checksum.
 pub(crate) fn footer(data: &[u8]) {
     let mut bytes = data.to_vec();
     bytes.resize(FOOTER_BYTES, 0);
@@ -82,7 +83,7 @@ pub(crate) fn footer_seed() -> Vec<u8> {
     footer.encode()
 }
 
-/// Reads the partitions of an index; they rise, or it is refused.
+/// Decodes a top index, and checks that its partitions are ascending if it is accepted.
 pub(crate) fn index(data: &[u8]) {
     if let Ok(partitions) = decode_top_index(Bytes::copy_from_slice(data)) {
         assert!(partitions.len() <= data.len());
@@ -107,7 +108,7 @@ pub(crate) fn index_seed() -> Vec<u8> {
     builder.finish()
 }
 
-/// Asks a filter, whatever it is made of.
+/// Parses arbitrary bytes as a filter and queries it.
 pub(crate) fn filter(data: &[u8]) {
     if let Ok(filter) = Filter::parse(data) {
         for key in data.chunks(8) {
@@ -124,7 +125,7 @@ pub(crate) fn filter_seed() -> Vec<u8> {
     filter::build(hashes.collect()).unwrap_or_default()
 }
 
-/// What was read is written and read again as the same.
+/// Checks that decoded properties survive an encoding round trip.
 pub(crate) fn properties(data: &[u8]) {
     if let Ok(properties) = Properties::decode(data) {
         assert_eq!(Properties::decode(&properties.encode()), Ok(properties));

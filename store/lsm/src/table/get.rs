@@ -1,4 +1,4 @@
-//! Looks keys up in a table.
+//! Point lookups in a table.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::codec::Malformed;
 use crate::key::{self, Kind};
 use crate::memtable::Found;
 
-/// Looks up one key after the other. It keeps the filter, the index block and the data block it
-/// used last, so that keys asked in their order share them.
+/// A reader for successive point lookups. It keeps the last filter, index block and data block, so
+/// that lookups in key order share them.
 #[derive(Debug)]
 pub(crate) struct Getter {
     table: Arc<Table>,
@@ -21,7 +21,7 @@ pub(crate) struct Getter {
     data: Option<(Handle, BlockIter)>,
 }
 
-/// What is loaded of one partition.
+/// The loaded filter and index of one partition.
 #[derive(Debug)]
 struct PartitionParts {
     number: usize,
@@ -43,13 +43,15 @@ impl Getter {
         &self.table
     }
 
-    /// Whether a seek key, which is not below the one asked last, leads to the same data block.
+    /// Returns whether `seek` leads to the same data block as the previous seek key, which must not
+    /// be greater.
     pub(crate) fn stays_in_block(&self, seek: &[u8]) -> bool {
         let index = self.partition.as_ref().and_then(|it| it.index.as_ref());
         index.is_some_and(|index| index.valid() && key::compare(seek, index.key()).is_le())
     }
 
-    /// The newest version at or before the sequence of `seek`, which is the user key's seek key.
+    /// Returns the newest version of `user` at or before the sequence number in its seek key
+    /// `seek`.
     pub(crate) fn get(&mut self, user: &[u8], seek: &[u8]) -> Result<Lookup, LsmError> {
         let translated;
         let target = match self.table.sequence() {
@@ -93,7 +95,8 @@ impl Getter {
         Ok(found)
     }
 
-    /// Whether the filter lets the key pass; `None` if it would have to be read.
+    /// Returns whether the filter may contain the key, or `None` if the filter is not cached and
+    /// may not be read.
     fn ask_filter(&mut self, handle: Handle, user: &[u8]) -> Result<Option<bool>, LsmError> {
         let Some(parts) = &mut self.partition else {
             return Ok(None);
@@ -106,7 +109,8 @@ impl Getter {
         Ok(filter.map(|filter| filter.may_contain(hash)))
     }
 
-    /// The data block that may hold the target; `None` if the index would have to be read.
+    /// Returns the data block that may hold the target, or `None` if the index is not cached and
+    /// may not be read.
     fn seek_index(&mut self, handle: Handle, target: &[u8]) -> Result<Option<Handle>, LsmError> {
         let Some(parts) = &mut self.partition else {
             return Ok(None);
@@ -127,7 +131,8 @@ impl Getter {
         self.table.data_handle(handle, index).map(Some)
     }
 
-    /// What the data block says of the key; `None` if it would have to be read.
+    /// Looks up the key in a data block. Returns `None` if the block is not cached and may not be
+    /// read.
     fn seek_data(
         &mut self,
         handle: Handle,

@@ -1,4 +1,4 @@
-//! Walks a table: partition, index block, data block.
+//! Iterates over a table through its partitions, index blocks and data blocks.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use super::format::Handle;
 use super::reader::{Fetch, Table};
 use crate::LsmError;
 
-/// A position in one of the blocks of a table, and where the block stands for messages.
+/// An iterator over one block of a table, with the block's handle for error messages.
 #[derive(Debug)]
 struct Cursor {
     handle: Handle,
     iter: BlockIter,
 }
 
-/// Both directions; stands on no entry at first and after running off either end.
+/// A bidirectional iterator over a table. It is invalid initially, and after moving past either
+/// end.
 #[derive(Debug)]
 pub(crate) struct TableIter {
     table: Arc<Table>,
@@ -41,7 +42,7 @@ impl TableIter {
         }
     }
 
-    /// How often the file was read for data.
+    /// Returns the number of file reads for data blocks.
     #[cfg(test)]
     pub(super) fn reads(&self) -> usize {
         self.ahead.reads()
@@ -69,7 +70,7 @@ impl TableIter {
         self.skip_forward()
     }
 
-    /// Goes to the last entry before `target`.
+    /// Moves to the last entry before `target`.
     pub(crate) fn seek_before(&mut self, target: &[u8]) -> Result<(), LsmError> {
         self.seek(target)?;
         if self.valid() {
@@ -120,7 +121,7 @@ impl TableIter {
         Ok(())
     }
 
-    /// Leaves a block whose entries are used up for the next one.
+    /// Advances to the next block if the current one is exhausted.
     fn skip_forward(&mut self) -> Result<(), LsmError> {
         while self.data.as_ref().is_some_and(|data| !data.iter.valid()) {
             self.move_index(BlockIter::next)?;
@@ -138,7 +139,7 @@ impl TableIter {
         self.index.as_ref().is_some_and(|index| index.iter.valid())
     }
 
-    /// Loads the index of a partition; none behind the last.
+    /// Loads the index of a partition, or clears the index cursor after the last partition.
     fn enter_partition(&mut self, partition: usize) -> Result<(), LsmError> {
         if self.index.is_some() && self.partition == partition {
             return Ok(());
@@ -154,7 +155,8 @@ impl TableIter {
         Ok(())
     }
 
-    /// Loads the data block the index cursor points to; none if it points nowhere.
+    /// Loads the data block at the index cursor, or clears the data cursor if the index cursor is
+    /// invalid.
     fn enter_block(&mut self) -> Result<(), LsmError> {
         let Some(index) = self.index.as_ref().filter(|index| index.iter.valid()) else {
             self.data = None;

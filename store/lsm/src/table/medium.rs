@@ -1,4 +1,4 @@
-//! Where the bytes of an open table are read from.
+//! The storage behind an open table.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tinykv_env::Env;
 
 use super::{OpenFiles, TableSource};
 
-/// See the module.
+/// A file or an in-memory buffer from which a table is read.
 #[derive(Debug)]
 pub(crate) enum Medium {
     /// A file, which may be closed between two reads.

@@ -3,16 +3,16 @@
 //! ```text
 //! partition 0   data block … data block, filter block, index block
 //! partition 1   …
-//! top index     one entry a partition: its last key, where its index and filter stand
+//! top index     one entry a partition: its last key, where its index and filter are
 //! tombstones    range tombstones, if any
 //! properties    counts and bounds
-//! footer        where the three stand, the file's salt, format version, checksum, magic
+//! footer        handles of those three, the file's salt, format version, checksum, magic
 //! ```
 //!
-//! The index and the filter are cut into partitions that are read through the block cache, so the
-//! memory a table needs for being open does not grow with its keys. Every block is followed by one
-//! byte that names its codec and by a checksum over the file's salt, the block's offset,
-//! its bytes and that byte: a block that was moved, or belongs to another file, does not verify.
+//! The index and the filter are split into partitions that are read through the block cache, so an
+//! open table's memory use does not grow with its number of keys. Every block is followed by a
+//! codec byte and a checksum. The checksum covers the file's salt, the block's offset, its bytes
+//! and the codec byte, so a block that was moved or belongs to another file fails verification.
 
 mod ahead;
 mod block;

@@ -1,8 +1,8 @@
-//! The files of tables that are open: never more than so many at once.
+//! A bounded cache of open table files.
 //!
-//! A table stays known for as long as a version names it, but its file may be closed between two
-//! reads and is opened again by the next one. So the descriptors of a tree are bounded, however many
-//! tables it has.
+//! A table stays loaded while a version references it, but its file may be closed between two reads
+//! and reopened by the next one. This bounds a tree's file descriptors regardless of its number of
+//! tables.
 
 use std::fmt;
 use std::io;
@@ -13,7 +13,7 @@ use tinykv_env::FileHandle;
 
 use crate::cache::FixedState;
 
-/// See the module. By file number.
+/// The open table files, by file number.
 pub(crate) struct OpenFiles {
     files: Cache<u64, FileHandle, UnitWeighter, FixedState>,
 }
@@ -40,8 +40,9 @@ impl OpenFiles {
         }
     }
 
-    /// The file of this number, opened if need be. If it cannot be opened although it is there, the
-    /// process may be out of descriptors: the other files are closed and it is tried once more.
+    /// Returns the file with this number, opening it if necessary. If the file exists but cannot be
+    /// opened, closes all other files and retries once, because the process may be out of
+    /// descriptors.
     pub(crate) fn get(
         &self,
         number: u64,
@@ -57,7 +58,7 @@ impl OpenFiles {
             }
             opened => opened,
         }?;
-        // Two readers may open it at once; either handle does.
+        // Two readers may open the file concurrently, and either handle works.
         self.files.insert(number, file.clone());
         Ok(file)
     }

@@ -1,4 +1,4 @@
-//! An open table.
+//! Opens tables and reads their blocks.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use crate::key::{self, Kind};
 use crate::memtable::Found;
 use crate::tombstone::Fragments;
 
-/// How a lookup may get at blocks.
+/// The cache policy for reading blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetch {
-    /// From the cache alone.
+    /// Reads only from the cache.
     CacheOnly,
-    /// From the cache or the file; what is read goes into the cache.
+    /// Reads from the cache or the file, and caches blocks read from the file.
     Read,
-    /// Likewise, but what is read does not go into the cache (compactions).
+    /// Reads from the cache or the file without filling the cache. Used by compactions.
     ReadOnce,
-    /// From the file, whatever the cache holds (verification).
+    /// Reads from the file, bypassing the cache. Used for verification.
     FileOnly,
 }
 
-/// What a table says about a key.
+/// The result of looking up a key in a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Found(Found),
@@ -42,30 +42,30 @@ pub(crate) enum Lookup {
     NeedsRead,
 }
 
-/// Where a table comes from and what is known about it.
+/// The location of a table and its expected metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct TableSource {
     pub(crate) path: PathBuf,
-    /// File number: its name in the cache.
+    /// The file number, which identifies the table in the cache.
     pub(crate) number: u64,
-    /// The footer checksum that a version edit recorded; `None` for a file from outside.
+    /// The footer checksum recorded in a version edit, or `None` for an external file.
     pub(crate) tag: Option<u32>,
-    /// The size that a version edit recorded; `None` for a file from outside.
+    /// The size recorded in a version edit, or `None` for an external file.
     pub(crate) size: Option<u64>,
-    /// The sequence all entries have, if the table was taken in from outside.
+    /// The sequence number of all entries, if the table was ingested.
     pub(crate) sequence: Option<u64>,
 }
 
 /// One partition of the index.
 #[derive(Debug)]
 pub(super) struct Partition {
-    /// Its last internal key, as stored.
+    /// The partition's last internal key, as stored.
     pub(super) last_key: Bytes,
     pub(super) index: Handle,
     pub(super) filter: Handle,
 }
 
-/// See the module. Immutable; the file is read on demand.
+/// An open, immutable table. Its blocks are read on demand.
 #[derive(Debug)]
 pub(crate) struct Table {
     source: TableSource,
@@ -115,7 +115,7 @@ impl Table {
             },
         })?;
         if source.tag.is_some_and(|recorded| recorded != tag) {
-            let reason = "another table than the MANIFEST names";
+            let reason = "not the table that the MANIFEST names";
             return Err(LsmError::corruption(path, footer_offset, reason));
         }
         let mut table = Table {
@@ -179,24 +179,25 @@ impl Table {
         self.source.sequence
     }
 
-    /// The hash by which its filters know a user key.
+    /// Returns the hash of a user key for this table's filters.
     pub(super) fn filter_hash(&self, user: &[u8]) -> u64 {
         filter::hash(user, self.properties.prefix_rule.as_ref())
     }
 
-    /// Where its filters are counted.
+    /// Returns the counters of filter checks.
     pub(super) fn filter_counters(&self) -> &FilterCounters {
         &self.cache.filters
     }
 
-    /// The partition that holds the first entry at or after `target`, as stored.
+    /// Returns the partition that holds the first entry at or after `target`, comparing keys as
+    /// they are stored.
     pub(super) fn partition_at(&self, target: &[u8]) -> usize {
         self.partitions
             .partition_point(|p| key::compare(&p.last_key, target).is_lt())
     }
 
-    /// What to look for in the file for a seek to `target`: in a table from outside all entries
-    /// are stored with sequence 0, whatever sequence they have in the tree.
+    /// Translates a seek target to the stored form. An ingested table stores all entries with
+    /// sequence number 0, regardless of their sequence number in the tree.
     pub(super) fn stored_target(&self, target: &[u8]) -> Vec<u8> {
         let Some(sequence) = self.source.sequence else {
             return target.to_vec();
@@ -205,13 +206,13 @@ impl Table {
         if key::sequence(target) >= sequence {
             key::encode_seek(user, 0)
         } else {
-            // Behind every version of the user key, for all are too new.
+            // Seek past every version of the user key, because all are too new.
             key::encode(user, 0, Kind::Delete)
         }
     }
 
-    /// Whether the filters know any key that is `prefix` and so many bytes more. Reads filters,
-    /// never data; what cannot be read may contain anything.
+    /// Returns whether the filters may contain a key that consists of `prefix` and `suffix_bytes`
+    /// more bytes. Reads only filters, never data. An unreadable filter counts as a match.
     pub(crate) fn may_contain_versions(&self, prefix: &[u8], suffix_bytes: usize) -> bool {
         let rule = self.properties.prefix_rule.as_ref();
         if !rule.is_some_and(|rule| rule.leaves(prefix, suffix_bytes)) {
@@ -232,7 +233,7 @@ impl Table {
         found
     }
 
-    /// The data block an index entry points to.
+    /// Returns the handle of the data block that an index entry points to.
     pub(super) fn data_handle(
         &self,
         index_handle: Handle,
@@ -242,13 +243,14 @@ impl Table {
             .map_err(|m| self.corrupt(index_handle, m))
     }
 
-    /// About how many bytes of the file stand before the user key.
+    /// Returns the approximate file offset of the user key.
     pub(crate) fn offset_of(&self, user: &[u8]) -> u64 {
         let target = key::encode_seek(user, key::SEQUENCE_MAX);
         let Some(partition) = self.partitions.get(self.partition_at(&target)) else {
             return self.size;
         };
-        // The index of the partition stands behind its data; a cached one knows better.
+        // The partition's index gives the block's offset. If it is unreadable, fall back to the
+        // index's own offset, which follows the partition's data.
         if let Ok(Some(index)) = self.try_block(partition.index, Fetch::Read) {
             let mut index = BlockIter::new(index, None);
             if index.seek(&target).is_ok()
@@ -261,7 +263,7 @@ impl Table {
         partition.index.offset
     }
 
-    /// Reads and verifies every block, and that the entries rise.
+    /// Reads and verifies every block, and checks that the entries are in ascending order.
     pub(crate) fn verify(self: &Arc<Table>) -> Result<(), LsmError> {
         for partition in &self.partitions {
             if !partition.filter.is_none() {
@@ -282,19 +284,19 @@ impl Table {
             iter.next()?;
         }
         if entries != self.properties.entries {
-            let reason = "another number of entries than it says";
+            let reason = "the entry count differs from the recorded one";
             return Err(LsmError::corruption(self.path(), 0, reason));
         }
         Ok(())
     }
 
-    /// A block of entries; `fetch` is not [`Fetch::CacheOnly`].
+    /// Returns a data or index block. `fetch` must not be [`Fetch::CacheOnly`].
     pub(super) fn block(&self, handle: Handle, fetch: Fetch) -> Result<Arc<Block>, LsmError> {
         self.try_block(handle, fetch)?
             .ok_or_else(|| LsmError::corruption(self.path(), handle.offset, "not in the cache"))
     }
 
-    /// Likewise, for an iterator that reads ahead.
+    /// Like `block`, but reads through an iterator's read-ahead buffer.
     pub(super) fn block_ahead(
         &self,
         handle: Handle,
@@ -369,7 +371,7 @@ impl Table {
         let len = u64::from(handle.len) + BLOCK_TRAILER_BYTES as u64;
         let end = handle.offset.checked_add(len);
         if end.is_none_or(|end| end > self.size) {
-            return Err(self.corrupt(handle, Malformed("a block behind the end of the file")));
+            return Err(self.corrupt(handle, Malformed("a block beyond the end of the file")));
         }
         Ok(())
     }
@@ -379,7 +381,7 @@ impl Table {
         self.read_bytes(handle.offset, len).map(Bytes::from)
     }
 
-    /// Bytes of the file, inside it.
+    /// Reads a byte range, which must be within the file.
     pub(super) fn read_bytes(&self, offset: u64, len: usize) -> Result<Vec<u8>, LsmError> {
         let mut bytes = vec![0; len];
         self.medium
@@ -396,7 +398,7 @@ impl Table {
     }
 }
 
-/// Its file is closed with it: a removed one takes space for as long as it is open.
+/// Closes the table's file, because a removed file uses disk space for as long as it is open.
 impl Drop for Table {
     fn drop(&mut self) {
         self.cache.files.close(self.source.number);

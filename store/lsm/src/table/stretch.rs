@@ -1,4 +1,4 @@
-//! How the bytes of a table are spread over its keys, as its index tells.
+//! Estimates the distribution of a table's bytes over its keys from its index.
 
 use bytes::Bytes;
 
@@ -7,19 +7,19 @@ use super::reader::{Fetch, Table};
 use crate::LsmError;
 use crate::key;
 
-/// So many bytes of keys behind `after`, up to and with `last`.
+/// The keys after `after` and up to and including `last`, with their size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stretch {
-    /// A user key at or before the first one.
+    /// A user key at or before the stretch's first key.
     pub(crate) after: Bytes,
-    /// The last user key, or one a little behind it.
+    /// The stretch's last user key, or a slightly greater key.
     pub(crate) last: Bytes,
-    /// Bytes, on disk or in memory.
+    /// Size on disk or in memory, in bytes.
     pub(crate) bytes: u64,
 }
 
 impl Table {
-    /// Its index partitions, each with the data before it and its filter.
+    /// Returns one stretch per index partition, including the partition's data and filter.
     pub(crate) fn partition_stretches(&self) -> Vec<Stretch> {
         let (mut after, mut offset) = (self.properties().smallest.clone(), 0);
         let stretches = self.partitions().iter().map(|partition| {
@@ -37,7 +37,7 @@ impl Table {
         stretches.collect()
     }
 
-    /// The data blocks of a partition, the first of which begins behind `after`.
+    /// Returns one stretch per data block of a partition. The first one starts after `after`.
     pub(crate) fn block_stretches(
         &self,
         partition: usize,

@@ -288,7 +288,7 @@ fn a_filter_over_prefixes_knows_all_versions() {
     let mut writer = TableWriter::create(&env, path, settings, false).expect("create");
     let mut users = Vec::new();
     for number in 0..100 {
-        // Some have so many versions that they fill several partitions.
+        // Some keys have enough versions to fill several partitions.
         let versions = if number % 20 == 0 { 300 } else { 2 };
         let times = (0..versions).rev();
         users.extend(times.map(|time| version(&format!("v{number:03}"), time)));

@@ -1,4 +1,4 @@
-//! Writes a table from entries in rising order.
+//! Writes a table from entries in ascending order.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::key::{self, Kind};
 use crate::tombstone::Fragments;
 use crate::{Compression, FilterKind, LsmError, LsmOptions};
 
-/// Bytes collected before they are handed to the file.
+/// Bytes buffered before they are written to the file.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Bytes that are synced together. A sync of the log waits for all that the disk was given before it, so that must
-/// not be a whole table.
+/// Bytes written between syncs. A sync of the log waits for all earlier disk writes, so a whole
+/// table must not be pending at once.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// How a table is laid out.
+/// The layout settings of a table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableSettings {
     pub(crate) block_bytes: usize,
@@ -46,28 +46,28 @@ impl TableSettings {
     }
 }
 
-/// A finished table.
+/// A summary of a finished table.
 #[derive(Clone, Debug)]
 pub(crate) struct TableSummary {
-    /// Size on disk.
+    /// Size on disk, in bytes.
     pub(crate) size: u64,
-    /// The checksum of its footer.
+    /// The checksum of the table's footer.
     pub(crate) tag: u32,
     pub(crate) properties: Properties,
 }
 
-/// A table being written. Its name is not durable before the directory is synced; whoever gives it
-/// up removes the file.
+/// A table being written. Its directory entry is not durable until the directory is synced. A
+/// caller that abandons the table must remove the file.
 #[derive(Debug)]
 pub(crate) struct TableWriter {
-    /// `None`: the whole table stays in the buffer.
+    /// The output file, or `None` if the whole table stays in the buffer.
     file: Option<FileHandle>,
     settings: TableSettings,
     salt: u64,
     compressor: Compressor,
-    /// Bytes not handed to the file yet.
+    /// Bytes not yet written to the file.
     buffer: Vec<u8>,
-    /// Where the buffer begins in the file.
+    /// The file offset at which the buffer starts.
     buffer_offset: u64,
     data: BlockBuilder,
     index: BlockBuilder,
@@ -116,17 +116,17 @@ impl TableWriter {
         }
     }
 
-    /// Bytes of the file so far, those of the open block included.
+    /// Returns the table's size so far in bytes, including the unfinished block.
     pub(crate) fn size(&self) -> u64 {
         self.offset() + self.data.size() as u64
     }
 
-    /// The last internal key; empty at the beginning.
+    /// Returns the last internal key added, or an empty slice if there is none.
     pub(crate) fn last_key(&self) -> &[u8] {
         &self.last_key
     }
 
-    /// Adds a version of a key, behind all that were added.
+    /// Appends an entry, which must sort after all earlier ones.
     pub(crate) fn add(&mut self, internal: &[u8], value: &[u8]) -> Result<(), LsmError> {
         assert!(
             self.last_key.is_empty() || key::compare(&self.last_key, internal).is_lt(),
@@ -160,7 +160,7 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Completes and syncs the file. `tombstones` may reach beyond the keys.
+    /// Completes and syncs the file. `tombstones` may extend beyond the table's keys.
     pub(crate) fn finish(mut self, tombstones: &Fragments) -> Result<TableSummary, LsmError> {
         let tag = self.complete(tombstones)?;
         self.write_buffer()?;
@@ -180,7 +180,7 @@ impl TableWriter {
         Ok(self.buffer.into())
     }
 
-    /// Appends all that follows the data, and returns the checksum of the footer.
+    /// Appends the sections that follow the data, and returns the footer's checksum.
     fn complete(&mut self, tombstones: &Fragments) -> Result<u32, LsmError> {
         self.end_block()?;
         self.end_partition()?;

@@ -1,4 +1,4 @@
-//! One step from a version to the next, as the MANIFEST records it.
+//! Version edits: the changes between two versions, as recorded in the MANIFEST.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,18 @@ use crate::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::range::KeyRange;
 use crate::version::FileMeta;
 
-/// Everything in it takes effect together.
+/// An atomic change to the tree's tables and applied indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VersionEdit {
-    /// Tables that join, and their level.
+    /// The added tables, with their levels.
     pub(crate) added: Vec<(usize, FileMeta)>,
-    /// Numbers of tables that leave.
+    /// The file numbers of the removed tables.
     pub(crate) removed: Vec<u64>,
-    /// Moves of applied indexes.
+    /// The changes to applied indexes.
     pub(crate) applied: BTreeMap<OriginId, AppliedChange>,
-    /// Every sequence used so far is at most this one.
+    /// An inclusive upper bound of all sequence numbers used so far.
     pub(crate) last_sequence: u64,
-    /// Every file number used so far is below this one.
+    /// An exclusive upper bound of all file numbers used so far.
     pub(crate) next_file: u64,
 }
 
@@ -29,7 +29,7 @@ const TAG_FORGET: u64 = 4;
 const TAG_LAST_SEQUENCE: u64 = 5;
 const TAG_NEXT_FILE: u64 = 6;
 
-/// No tree has more levels, so an edit that names one is damaged.
+/// Upper bound on the number of levels. An edit that names a deeper level is corrupt.
 const LEVELS_MAX: usize = 64;
 
 impl VersionEdit {
@@ -64,7 +64,8 @@ impl VersionEdit {
         out
     }
 
-    /// An unknown tag is an error: whoever skips part of an edit loses data.
+    /// Decodes an edit. An unknown tag is an error, because skipping part of an edit would lose
+    /// data.
     pub(crate) fn decode(bytes: &[u8]) -> Result<VersionEdit, Malformed> {
         let mut edit = VersionEdit::default();
         let mut reader = Reader::new(bytes);
@@ -73,7 +74,7 @@ impl VersionEdit {
                 TAG_ADDED => {
                     let level = reader.length()?;
                     if level >= LEVELS_MAX {
-                        return Err(Malformed("a level that no tree has"));
+                        return Err(Malformed("a level is out of range"));
                     }
                     edit.added.push((level, decode_meta(&mut reader)?));
                 }

@@ -1,4 +1,4 @@
-//! A table as a version names it.
+//! Table files as referenced by versions.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -14,27 +14,27 @@ use crate::range::KeyRange;
 use crate::table::{Fetch, Properties, Table, TableIter, TableSource, TableSummary};
 use crate::{LsmError, LsmOptions};
 
-/// A table is small below one part in so many of a full one.
+/// A table is small if it is below `1 / SMALL_PARTS` of the full table size.
 const SMALL_PARTS: u64 = 64;
 
-/// Where the table of this number stands.
+/// Returns the path of the table with this file number.
 pub(crate) fn table_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}.sst"))
 }
 
-/// What the MANIFEST records about a table.
+/// A table's metadata, as recorded in the MANIFEST.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FileMeta {
     pub(crate) number: u64,
-    /// Size on disk.
+    /// Size on disk, in bytes.
     pub(crate) size: u64,
-    /// The checksum of its footer: a file that was swapped for another is found out.
+    /// The checksum of the table's footer, which detects a file that was replaced by another.
     pub(crate) tag: u32,
-    /// All keys and range tombstones lie inside.
+    /// The range that contains all keys and range tombstones.
     pub(crate) range: KeyRange,
     pub(crate) smallest_sequence: u64,
     pub(crate) largest_sequence: u64,
-    /// The sequence of every entry, for a table taken in from outside.
+    /// The sequence number of all entries, if the table was ingested.
     pub(crate) sequence: Option<u64>,
     pub(crate) entries: u64,
     pub(crate) deletes: u64,
@@ -44,7 +44,7 @@ pub(crate) struct FileMeta {
 }
 
 impl FileMeta {
-    /// The record of a table just written.
+    /// Creates the metadata of a newly written table.
     pub(crate) fn new(number: u64, summary: &TableSummary) -> FileMeta {
         FileMeta::from_parts(number, summary.size, summary.tag, &summary.properties)
     }
@@ -74,7 +74,7 @@ impl FileMeta {
         }
     }
 
-    /// The record of a table from outside, whose entries all get one sequence.
+    /// Marks the table as ingested, assigning `sequence` to all its entries.
     pub(crate) fn ingested(self, sequence: u64) -> FileMeta {
         FileMeta {
             sequence: Some(sequence),
@@ -84,13 +84,13 @@ impl FileMeta {
         }
     }
 
-    /// Whether it is better merged with its neighbours than kept as a file.
+    /// Returns whether the table is small enough that it should be merged with its neighbours.
     pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
         self.raw_bytes < options.table_bytes_max / SMALL_PARTS
     }
 }
 
-/// What every table of a tree needs.
+/// Resources shared by all tables of a tree.
 #[derive(Debug)]
 pub(crate) struct FileContext {
     pub(crate) env: Arc<dyn Env>,
@@ -100,7 +100,7 @@ pub(crate) struct FileContext {
     pub(crate) changes: Changes,
 }
 
-/// Files that no version names any more and that wait for their removal.
+/// The queue of unreferenced files waiting to be removed.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteFiles {
     paths: Mutex<Vec<PathBuf>>,
@@ -120,15 +120,16 @@ impl ObsoleteFiles {
     }
 }
 
-/// A table named by at least one version. Opened when first needed.
+/// A table referenced by at least one version. It is opened on first use.
 #[derive(Debug)]
 pub(crate) struct TableFile {
     meta: FileMeta,
     context: Arc<FileContext>,
     table: OnceLock<Arc<Table>>,
-    /// Set once the edit that removes it is durable; the last one to let go buries the file.
+    /// Set once the edit that removes the table is durable. Dropping the last reference then queues
+    /// the file for removal.
     obsolete: AtomicBool,
-    /// About how many of its bytes range deletes of other tables cover, as far as anybody looked.
+    /// The latest estimate of the bytes covered by other tables' range deletes.
     covered_bytes: AtomicU64,
 }
 
@@ -151,18 +152,18 @@ impl TableFile {
         table_path(&self.context.dir, self.meta.number)
     }
 
-    /// The table if it is open already.
+    /// Returns the table if it is already open.
     pub(crate) fn opened(&self) -> Option<&Arc<Table>> {
         self.table.get()
     }
 
-    /// The table, opened if need be.
+    /// Returns the table, opening it if necessary.
     pub(crate) fn table(&self) -> Result<Arc<Table>, LsmError> {
         if let Some(table) = self.table.get() {
             return Ok(table.clone());
         }
         let table = self.open()?;
-        // Two readers may open it at once; either handle does.
+        // Two readers may open the table concurrently, and either handle works.
         Ok(self.table.get_or_init(|| table).clone())
     }
 
@@ -179,7 +180,7 @@ impl TableFile {
         Ok(Arc::new(table))
     }
 
-    /// About how many bytes a compaction has to write anew.
+    /// Returns the approximate number of bytes that a compaction must rewrite.
     pub(crate) fn live_bytes(&self) -> u64 {
         let covered = self.covered_bytes.load(Ordering::Relaxed);
         self.meta.size.saturating_sub(covered)
@@ -189,7 +190,7 @@ impl TableFile {
         self.covered_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Lets the file go with its last version.
+    /// Marks the file for removal when the last version that references it is dropped.
     pub(crate) fn mark_obsolete(&self) {
         self.obsolete.store(true, Ordering::Release);
     }
@@ -204,7 +205,8 @@ impl Drop for TableFile {
     }
 }
 
-/// Whether one of the tables has a key or a range tombstone in the range. May read a block of each.
+/// Returns whether any of the tables has a key or a range tombstone in the range. May read one
+/// block of each.
 pub(crate) fn any_touches<'a>(
     files: impl IntoIterator<Item = &'a Arc<TableFile>>,
     range: &KeyRange,

@@ -1,4 +1,4 @@
-//! The MANIFEST: the history of version edits, and CURRENT, which names the one in force.
+//! The MANIFEST, which is the log of version edits, and CURRENT, which names the active MANIFEST.
 //!
 //! ```text
 //! 0      slot A   how far the file is known to be synced (written after a sync, in turns with B)
@@ -7,17 +7,18 @@
 //!                 the first edit is the whole state
 //! ```
 //!
-//! An edit counts once its frame is synced. After a crash the file may end in a frame that is not
-//! whole: that edit was never acted upon and is forgotten. A frame that does not verify *below*
-//! the synced length that a slot names was acknowledged: that is damage, and an error. Slots and
-//! frames stand in pages of their own, so no write ever touches a page that was synced before, and
-//! at most one slot is in flight at any time, so one always verifies.
+//! An edit takes effect once its frame is synced. After a crash the file may end in an incomplete
+//! frame, whose edit was never acted upon and is discarded. An invalid frame *below* the synced
+//! length in a slot was acknowledged, so it is reported as corruption. Slots and frames occupy
+//! separate pages, so a write never touches other data that was already synced. At most one slot is
+//! being written at any time, so one is always valid.
 //!
-//! An edit whose sync found no space may stand in the file all the same, and a later life would believe
-//! it. So the files that it names stay until it was taken back, durably ([`Manifest::settle`]).
+//! An edit whose sync ran out of space may still be in the file, and a recovery would apply it. The
+//! files that it references are therefore kept until it is durably rolled back
+//! ([`Manifest::settle`]).
 //!
-//! A tree never appends to a MANIFEST of an earlier life: it begins a new one with the whole state
-//! and switches CURRENT over to it.
+//! A tree never appends to a MANIFEST from before it was opened. It starts a new one with the full
+//! state and points CURRENT to it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,17 +45,18 @@ const SLOT_BYTES: usize = 36;
 const SLOT_OFFSETS: [u64; 2] = [0, 4096];
 const FRAMES_OFFSET: u64 = 8192;
 const FRAME_HEADER_BYTES: usize = 8;
-/// Frames begin at multiples of this, the largest unit a disk may lose while writing part of it.
+/// Alignment of frames, in bytes. This is the largest unit that a disk may lose while writing part
+/// of it.
 const FRAME_ALIGNMENT: usize = 4096;
-/// A frame that claims more is not one.
+/// Maximum size of an edit in a frame, in bytes.
 const FRAME_BYTES_MAX: u32 = 1 << 30;
 
-/// The name of the MANIFEST with this number.
+/// Returns the file name of the MANIFEST with this number.
 pub(crate) fn manifest_name(number: u64) -> String {
     format!("{MANIFEST_PREFIX}{number:08}")
 }
 
-/// Whether a file name is that of a MANIFEST.
+/// Returns whether a file name is that of a MANIFEST.
 pub(crate) fn is_manifest_name(name: &str) -> bool {
     manifest_number(name).is_some()
 }
@@ -63,7 +65,7 @@ fn manifest_number(name: &str) -> Option<u64> {
     name.strip_prefix(MANIFEST_PREFIX)?.parse().ok()
 }
 
-/// What the edits so far add up to.
+/// The state that results from applying all edits so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ManifestState {
     /// Tables by number, with their level.
@@ -75,7 +77,7 @@ pub(crate) struct ManifestState {
 }
 
 impl ManifestState {
-    /// Takes an edit in; refuses one that does not follow from what is here.
+    /// Applies an edit. Fails if the edit is inconsistent with the current state.
     pub(crate) fn apply(&mut self, edit: &VersionEdit) -> Result<(), Malformed> {
         for number in &edit.removed {
             if self.files.remove(number).is_none() {
@@ -113,29 +115,29 @@ impl ManifestState {
     }
 }
 
-/// The MANIFEST in force, as its only writer holds it.
+/// The writer of the active MANIFEST.
 #[derive(Debug)]
 pub(crate) struct Manifest {
     env: Arc<dyn Env>,
     dir: PathBuf,
     file: FileHandle,
     number: u64,
-    /// Where the next frame goes.
+    /// The offset of the next frame.
     end: u64,
-    /// Syncs so far; the slots take turns.
+    /// The number of syncs so far, which determines the slot to write next.
     syncs: u64,
     state: ManifestState,
-    /// Whether it is known durable that CURRENT names this one.
+    /// Whether CURRENT is known to durably name this MANIFEST.
     is_named: bool,
-    /// Whether nothing stands behind `end`, and the last slot was written.
+    /// Whether the file has no data after `end`, and the latest slot was written.
     is_clean: bool,
-    /// Files that may go once it is settled.
+    /// Files that may be removed once the MANIFEST is settled.
     unneeded: Vec<PathBuf>,
 }
 
 impl Manifest {
-    /// Begins the MANIFEST `number` with a state, synced, and makes CURRENT name it, durably once it is
-    /// settled.
+    /// Creates and syncs MANIFEST `number` with an initial state, and points CURRENT to it. The
+    /// switch is durable once the MANIFEST is settled.
     pub(crate) fn create(
         env: &Arc<dyn Env>,
         dir: &Path,
@@ -145,7 +147,8 @@ impl Manifest {
         let mut manifest = Manifest::write_state(env, dir, number, state)?;
         switch_current(env, dir, number)?;
         match manifest.settle() {
-            // From here on it is unknown which of the two is in force until the directory is synced.
+            // Until the directory is synced, a crash may leave either the old or the new MANIFEST
+            // active.
             Err(error) if error.is_final() => Err(error),
             _ => Ok(manifest),
         }
@@ -160,8 +163,8 @@ impl Manifest {
         let file = env.create(&dir.join(manifest_name(number)))?;
         let frame = encode_frame(number, FRAMES_OFFSET, &state.as_edit().encode())?;
         let end = FRAMES_OFFSET + frame.len() as u64;
-        // Zeros reserve the place of slot B, so that a full disk cannot get between an edit and
-        // its slot.
+        // Write zeros to reserve slot B, so that a full disk cannot prevent a slot update after an
+        // edit.
         let mut bytes = encode_slot(number, end);
         bytes.resize(FRAMES_OFFSET as usize, 0);
         bytes.extend_from_slice(&frame);
@@ -190,13 +193,13 @@ impl Manifest {
         self.number
     }
 
-    /// Its length in bytes.
+    /// Returns the length of the file, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.end
     }
 
-    /// Takes back what an edit that failed may have left, and makes durable that CURRENT names this
-    /// MANIFEST. Before that succeeds no edit is appended and no file goes.
+    /// Rolls back any remains of a failed edit, and makes it durable that CURRENT names this
+    /// MANIFEST. Until this succeeds, no edit is appended and no file is removed.
     pub(crate) fn settle(&mut self) -> Result<(), LsmError> {
         if !self.is_named {
             self.env.sync_dir(&self.dir).map_err(LsmError::from_sync)?;
@@ -211,12 +214,12 @@ impl Manifest {
         Ok(())
     }
 
-    /// Files that a later life may need as long as this is not settled.
+    /// Queues files for removal. A recovery may still need them until the MANIFEST is settled.
     pub(crate) fn let_go(&mut self, files: impl IntoIterator<Item = PathBuf>) {
         self.unneeded.extend(files);
     }
 
-    /// Files that no life needs any more.
+    /// Takes the queued files if the MANIFEST is settled, so that no recovery can need them.
     pub(crate) fn take_unneeded(&mut self) -> Vec<PathBuf> {
         match self.is_named && self.is_clean {
             true => std::mem::take(&mut self.unneeded),
@@ -224,8 +227,8 @@ impl Manifest {
         }
     }
 
-    /// Makes an edit durable. After an error that is not final nothing has happened, but files that the
-    /// edit names may go only by [`Manifest::let_go`].
+    /// Makes an edit durable. After a non-fatal error the state is unchanged, but the edit's files
+    /// may be removed only through [`Manifest::let_go`].
     pub(crate) fn append(&mut self, edit: &VersionEdit) -> Result<(), LsmError> {
         self.settle()?;
         let mut next = self.state.clone();
@@ -241,7 +244,7 @@ impl Manifest {
         if let Err(error) = synced {
             self.is_clean = false;
             if !error.is_final() {
-                // What fails now is done before the next edit.
+                // If this fails, it is retried before the next edit.
                 let _ = self.settle();
             }
             return Err(error);
@@ -249,13 +252,13 @@ impl Manifest {
         self.end += frame.len() as u64;
         self.state = next;
         self.syncs += 1;
-        // The next sync makes the slot durable. Only a lost slot in *this* file makes damage look
-        // like a torn end, so one that cannot be written now is before the next edit.
+        // The next sync makes the slot durable. A missing slot update can make damage in this file
+        // look like a torn tail, so a failed update is retried before the next edit.
         self.is_clean = self.write_slot().is_ok();
         Ok(())
     }
 
-    /// Says how far the file was synced last.
+    /// Writes the last synced length to the current slot.
     fn write_slot(&self) -> Result<(), LsmError> {
         let slot = SLOT_OFFSETS[((self.syncs - 1) % 2) as usize];
         let written = self
@@ -265,7 +268,7 @@ impl Manifest {
     }
 }
 
-/// What a directory holds.
+/// The state recovered from a tree's directory.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     pub(crate) state: ManifestState,
@@ -297,8 +300,8 @@ pub(crate) fn recover(env: &Arc<dyn Env>, dir: &Path) -> Result<Option<Recovered
     Ok(Some(Recovered { state, number }))
 }
 
-/// Without CURRENT there may be the first MANIFEST as a crash during the first start leaves it,
-/// without any edit; anything more says that CURRENT was lost.
+/// Fails if a directory without CURRENT shows that CURRENT was lost. Only a first MANIFEST without
+/// edits is allowed, which a crash during the tree's creation can leave.
 fn refuse_remains(env: &Arc<dyn Env>, dir: &Path) -> Result<(), LsmError> {
     for entry in env.list_dir(dir)? {
         let lost = match manifest_number(&entry.name) {
@@ -341,7 +344,7 @@ fn replay(path: &Path, number: u64, bytes: &[u8]) -> Result<ManifestState, LsmEr
         let edit = match decode_frame(number, offset, bytes) {
             Ok(edit) => edit,
             Err(Malformed(reason)) if offset < synced => return Err(corrupt(offset, reason)),
-            // A torn end: the edit was never acted upon.
+            // A torn tail: the edit was never acted upon.
             Err(_) => return Ok(state),
         };
         let next = offset + frame_bytes(edit.len()) as u64;
@@ -352,7 +355,7 @@ fn replay(path: &Path, number: u64, bytes: &[u8]) -> Result<ManifestState, LsmEr
     }
 }
 
-/// Writes a complete tree description into a directory of its own (checkpoints).
+/// Writes a MANIFEST and CURRENT for `state` into a separate directory, for checkpoints.
 pub(crate) fn write_fresh(
     env: &Arc<dyn Env>,
     dir: &Path,
@@ -448,7 +451,7 @@ fn encode_frame(number: u64, offset: u64, edit: &[u8]) -> Result<Vec<u8>, LsmErr
     Ok(out)
 }
 
-/// What a frame takes, header and padding included.
+/// Returns the size of a frame, including its header and padding.
 fn frame_bytes(edit: usize) -> usize {
     (edit + FRAME_HEADER_BYTES).next_multiple_of(FRAME_ALIGNMENT)
 }
@@ -463,7 +466,7 @@ fn decode_frame(number: u64, offset: u64, bytes: &[u8]) -> Result<&[u8], Malform
     let checksum = reader.u32()?;
     let edit = reader.take(len as usize)?;
     if frame_checksum(number, offset, edit) != checksum {
-        return Err(Malformed("an edit's checksum does not hold"));
+        return Err(Malformed("an edit's checksum does not match"));
     }
     Ok(edit)
 }

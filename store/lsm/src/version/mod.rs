@@ -1,8 +1,9 @@
-//! Which tables make up the tree at one moment.
+//! Versions: the sets of tables that make up the tree at a point in time.
 //!
-//! A [`Version`] is never changed; an edit makes the next one. Level 0 holds flushed and ingested
-//! tables, newest first, whose ranges may overlap; in every level below the tables are sorted and
-//! disjoint (L6). A table stays on disk as long as any version, and so any snapshot, names it.
+//! A [`Version`] is immutable, and applying an edit creates the next one. Level 0 holds flushed and
+//! ingested tables, newest first, whose ranges may overlap. In every lower level the tables are
+//! sorted and disjoint (L6). A table stays on disk as long as any version, and therefore any
+//! snapshot, references it.
 
 mod edit;
 mod file;
@@ -22,11 +23,11 @@ use std::sync::{Arc, OnceLock};
 use crate::codec::Malformed;
 use crate::range::KeyRange;
 
-/// See the module.
+/// An immutable set of tables, arranged in levels.
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
     levels: Vec<Vec<Arc<TableFile>>>,
-    /// Bytes that wait for compaction, once they were asked for: each write asks.
+    /// The bytes waiting for compaction, cached on first use because every write needs them.
     pub(crate) debt_bytes: OnceLock<u64>,
 }
 
@@ -35,7 +36,7 @@ impl Version {
         self.levels.len()
     }
 
-    /// The tables of a level; none for a level that does not exist.
+    /// Returns the tables of a level, or an empty slice if the level does not exist.
     pub(crate) fn level(&self, level: usize) -> &[Arc<TableFile>] {
         self.levels.get(level).map_or(&[], Vec::as_slice)
     }
@@ -53,7 +54,7 @@ impl Version {
         self.level(level).iter().map(|file| file.meta().size).sum()
     }
 
-    /// The tables of a level that overlap the range, in the level's order.
+    /// Returns the tables of a sorted level that overlap the range, in key order.
     pub(crate) fn overlapping(&self, level: usize, range: &KeyRange) -> &[Arc<TableFile>] {
         assert!(level > 0, "level 0 is not sorted by key");
         let files = self.level(level);
@@ -62,7 +63,7 @@ impl Version {
         files.get(first..last).unwrap_or(&[])
     }
 
-    /// Whether any table of the level overlaps the range.
+    /// Returns whether any table of the level overlaps the range.
     pub(crate) fn overlaps(&self, level: usize, range: &KeyRange) -> bool {
         if level == 0 {
             let mut files = self.level(0).iter();
@@ -71,7 +72,7 @@ impl Version {
         !self.overlapping(level, range).is_empty()
     }
 
-    /// The table of a sorted level that may hold the key.
+    /// Returns the table of a sorted level that may hold the key.
     pub(crate) fn find(&self, level: usize, user: &[u8]) -> Option<&Arc<TableFile>> {
         let files = self.level(level);
         let index = files.partition_point(|f| f.meta().range.ends_before(user));
@@ -80,7 +81,8 @@ impl Version {
             .filter(|f| f.meta().range.start.as_ref() <= user)
     }
 
-    /// The version after removing tables (by number) and adding others (by level).
+    /// Returns the version that results from removing tables by number and adding others to their
+    /// levels.
     pub(crate) fn apply(
         &self,
         removed: &BTreeSet<u64>,
@@ -93,7 +95,8 @@ impl Version {
         Version::from_files(levels, added).expect("edits keep levels sorted and disjoint")
     }
 
-    /// The version of these tables and others; refuses levels whose tables overlap.
+    /// Creates a version from `levels` and the `added` tables. Fails if tables in a sorted level
+    /// overlap.
     pub(crate) fn from_files(
         mut levels: Vec<Vec<Arc<TableFile>>>,
         added: &[(usize, Arc<TableFile>)],

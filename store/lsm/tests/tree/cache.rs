@@ -95,8 +95,8 @@ fn without_room_everything_is_read() {
     assert_eq!((statistics.cache_bytes, statistics.cache_hits), (0, 0));
 }
 
-/// Keys that stand in one block are found with one look into it, and so are the partitions of index
-/// and filter that lead there.
+/// Keys in the same block share one cache lookup for that block, and for its index and filter
+/// partitions.
 #[test]
 fn many_keys_at_once_look_once_into_a_block() {
     let lsm = open();

@@ -1,4 +1,4 @@
-//! Whoever waits for work hears of all of it, so nobody has to look again and again.
+//! Waiting workers are notified of all new work, so they do not need to poll.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +10,10 @@ use tinykv_lsm::{Changes, JobKind, Lsm, Snapshot};
 
 use crate::support::{Driver, cases, history, tiny};
 
-/// Longer than any test may take: who waits for so long was not told.
+/// A timeout longer than any test. A waiter that reaches it has missed a notification.
 const FOR_EVER: Duration = Duration::from_secs(24 * 3600);
 
-/// What a waiter would find: whether there is brief work, or any.
+/// Returns whether a brief job is due, and whether any job is due.
 fn due(lsm: &Lsm) -> [bool; 2] {
     [lsm.plan_brief().is_some(), lsm.plan().is_some()]
 }
@@ -60,7 +60,7 @@ fn what_is_given_back_unrun_is_told() {
             continue;
         };
         let kind = job.kind();
-        // Nobody finds it while it is held.
+        // A claimed job is not planned again.
         let others = due(&driver.lsm);
         let seen = driver.lsm.changes().count();
         drop(job);

@@ -1,4 +1,5 @@
-//! What a compaction filter drops may be there or not; nothing else may change.
+//! Entries that a compaction filter rejects may or may not remain. All other entries must be
+//! unchanged.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,7 +25,7 @@ fn expires(value: &[u8]) -> Option<u64> {
     number.parse().ok().filter(|number| number % 3 == 0)
 }
 
-/// Drops what expires up to a time it is told.
+/// A filter that drops entries that expire by a configured time.
 #[derive(Debug, Default)]
 struct Expiry {
     upto: AtomicU64,
@@ -51,7 +52,7 @@ fn scan(snapshot: &Snapshot) -> Map {
     seen
 }
 
-/// What is seen is what the model says, but for what may have been dropped.
+/// Checks that the snapshot matches the model, except for entries that may have been dropped.
 fn check(snapshot: &Snapshot, model: &Map, filter: &Expiry, what: &str) {
     let seen = scan(snapshot);
     let keys: BTreeSet<&Bytes> = seen.keys().chain(model.keys()).collect();
@@ -214,7 +215,7 @@ fn crashes_around_it_change_nothing_else() {
     }
 }
 
-/// What nobody writes any more expires all the same, once somebody asks for a pass.
+/// A requested filter pass drops expired entries in ranges that receive no writes.
 #[test]
 fn a_pass_drops_what_has_expired_where_nobody_writes() {
     for seed in 0..cases(3) {

@@ -365,7 +365,7 @@ fn make_newer(bytes: &mut [u8], begin: usize, version_at: usize) {
     bytes[version_at + 4..version_at + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// A newer version's files are told from damaged ones, and left alone.
+/// Files in a newer format are distinguished from damaged ones, and are not modified.
 #[test]
 fn a_newer_format_is_refused_by_name() {
     let (whole, map) = build(8);

@@ -1,7 +1,8 @@
 //! Crashes at every I/O of generated histories, in every way a disk can forget, then recovery.
 //!
-//! What is recovered must be a prefix of the order of writes, at or beyond what was known to be
-//! durable, with applied indexes that fit (L1, L2, L4, L5); and the tree must go on from there.
+//! The recovered state must be a prefix of all writes that includes everything known to be durable,
+//! with matching applied indexes (L1, L2, L4, L5). The tree must also continue to work from that
+//! state.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -20,7 +21,7 @@ const KEYS: u64 = 40;
 const STEPS: usize = 60;
 const DIR: &str = "/tree";
 
-/// What is known when a crash comes.
+/// The state known at the time of a crash.
 #[derive(Clone, Debug, Default)]
 struct Known {
     /// Batches and ingests asked for, the last of each perhaps not done.
@@ -161,7 +162,8 @@ fn crash_everywhere(seed: u64, name: &str, options: &LsmOptions) -> u64 {
             }
             let (lsm, map) = recover(&env, &history, &known, options, &what);
             recoveries += 1;
-            // Scans have shown everything; other ways to read and to go on are taken now and then.
+            // Scans have already checked all data, so other reads and further writes are tested
+            // only occasionally.
             if io % 4 == number as u64 % 4 {
                 check(&lsm.snapshot(), &map, &mut Prng::new(io), KEYS, &what);
                 go_on(&env, lsm, map, seed ^ io, options, &what);
@@ -278,7 +280,8 @@ fn run_until_final(env: &SimEnv, history: &[Step], what: &str) -> Known {
     panic!("{what}: no step noticed");
 }
 
-/// D8: a full disk refuses jobs, loses nothing, and the same tree goes on when there is room.
+/// D8: on a full disk, jobs fail without losing data, and the same tree continues once there is
+/// space.
 #[test]
 fn a_full_disk_is_survived_without_a_restart() {
     for seed in 0..cases(3) {

@@ -12,7 +12,7 @@ const DIR: &str = "/tree";
 const KEYS: u64 = 40;
 const STEPS: usize = 50;
 
-/// What a history has come to.
+/// The result of running a history.
 #[derive(Default)]
 struct Done {
     model: Model,
@@ -101,7 +101,7 @@ fn every_system_error_at_every_call_passes() {
     }
 }
 
-/// A failed edit may stand in the MANIFEST, whole or not: a crash finds a tree either way.
+/// A failed edit may remain in the MANIFEST, complete or not. Recovery succeeds in both cases.
 #[test]
 fn a_crash_after_an_edit_that_found_no_space_finds_a_tree() {
     let history = history(301, STEPS, KEYS);

@@ -106,7 +106,7 @@ fn in_tables_of_every_level() {
     }
 }
 
-/// What is in memory moves the middle when it is much, and is left out when it is little.
+/// A large memtable shifts the midpoint, and a small one is ignored.
 #[test]
 fn in_memory_and_in_tables() {
     let options = LsmOptions {

@@ -1,5 +1,5 @@
-//! What was deleted leaves the disk: whole tables with the flush of the delete, and the flush itself
-//! comes though no more is written.
+//! Deleted data is removed from disk. Flushing a delete removes fully covered tables, and that
+//! flush happens even without further writes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -69,7 +69,7 @@ fn a_range_delete_drops_whole_tables_with_its_flush() {
     assert!(table_bytes(&lsm) * 4 < before.0, "{after:?}");
     assert_eq!(after.compactions, before.1.compactions);
     assert!(after.flush_bytes - before.1.flush_bytes < 2 << 10);
-    // Who read before goes on reading.
+    // An earlier snapshot can still read the data.
     assert!(reader.get(key(500).as_bytes()).expect("get").is_some());
     drop(reader);
     assert_eq!(lsm.snapshot().get(key(500).as_bytes()).expect("get"), None);

@@ -22,7 +22,7 @@ fn flushed(lsm: &Lsm, prefix: &str) {
     lsm.flush().expect("flush");
 }
 
-/// Lets so many bytes more fit on the disk.
+/// Sets the disk's capacity so that `bytes` bytes are free.
 fn leave(env: &SimEnv, bytes: u64) {
     const LARGE: u64 = 1 << 60;
     env.set_capacity(Some(LARGE));

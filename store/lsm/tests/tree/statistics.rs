@@ -199,7 +199,8 @@ fn a_paced_flush_hurries_unless_writes_leave_it_time() {
     }
 }
 
-/// Whoever has one thread for everything flushes in the middle of a compaction, in a hurry too.
+/// A single-threaded caller can flush during a compaction's pauses, even when the compaction is
+/// urgent.
 #[test]
 fn a_pause_is_time_for_a_flush() {
     for rate in [1 << 20, 0] {

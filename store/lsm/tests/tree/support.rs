@@ -1,5 +1,5 @@
-//! What the model, crash and corruption tests share: generated histories, the naive model they are
-//! compared with, and option sets that bring every part of the tree into play with little data.
+//! Support for the model, crash and corruption tests: generated histories, a naive reference model,
+//! and option sets that exercise every part of the tree with little data.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(crate) const ORIGINS: u64 = 3;
 /// Ingests count up the applied index of this one.
 pub(crate) const INGEST_ORIGIN: OriginId = OriginId(100);
 
-/// How many times as many cases to run.
+/// Returns the number of cases to run: `ordinary` multiplied by `TINYKV_CASES`.
 pub(crate) fn cases(ordinary: u64) -> u64 {
     let factor = std::env::var("TINYKV_CASES").ok();
     ordinary
@@ -145,9 +145,9 @@ pub(crate) enum Step {
     },
     Rotate,
     Flush,
-    /// Runs so many jobs, if so many are due.
+    /// Runs up to this many due jobs.
     Jobs(u32),
-    /// Claims a compaction, to be run later; everything else goes on meanwhile.
+    /// Claims a compaction to run later, while other steps continue.
     Hold,
     /// Runs the compactions that were claimed, the last one first.
     Release,
@@ -162,7 +162,7 @@ pub(crate) enum Change {
     Table(Map),
 }
 
-/// What half of the keys end in.
+/// The suffix of half of the keys.
 const TAIL: &str = "\u{0}\u{ff}tail";
 
 /// Keys share prefixes, some are prefixes of others, one is empty.

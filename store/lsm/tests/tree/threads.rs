@@ -16,7 +16,8 @@ use crate::support::{cases, tiny};
 
 const WRITERS: u64 = 2;
 const KEYS: u64 = 12;
-/// The writers go on until the reader has looked so often, however slow its thread is.
+/// Minimum number of observations by the reader before the writers stop, however slow its thread
+/// is.
 const OBSERVED_MIN: u64 = 10;
 
 fn key(writer: u64, number: u64) -> Bytes {
@@ -149,7 +150,7 @@ fn snapshots_are_whole_while_everything_moves() {
     }
 }
 
-/// A table taken in where a compaction is under way stays out of its way.
+/// A table ingested into the range of a running compaction does not conflict with its output.
 #[test]
 fn an_ingest_into_the_gap_of_a_running_compaction() {
     let env = SimEnv::new(1).shared();
