@@ -1,8 +1,8 @@
-//! Bytes of records.
+//! Record encoding.
 //!
-//! A record is its kind (1 byte), the length of its body (4) and a checksum (4) of its own, so
-//! that a reader of old entries verifies what it reads without the rest of the frame; then the
-//! body, in variable-length integers and length-prefixed bytes.
+//! A record consists of its kind (1 byte), the length of its body (4 bytes), a checksum (4 bytes)
+//! and the body. The checksum lets a reader verify one record without reading the rest of the
+//! frame. The body consists of variable-length integers and length-prefixed bytes.
 
 use bytes::Bytes;
 use tinykv_raft::{
@@ -13,7 +13,7 @@ use tinykv_raft::{
 use crate::frame::checksum;
 use crate::stored::{GroupState, Span, Stored};
 
-/// Kind, length and checksum.
+/// Size of a record's header (kind, length and checksum), in bytes.
 pub(crate) const RECORD_HEADER: usize = 9;
 
 mod kind {
@@ -30,7 +30,7 @@ mod kind {
     pub(super) const CARRIED_TOMBSTONE: u8 = 11;
 }
 
-/// Appends a record of entries to `out`. They are consecutive.
+/// Appends a record of consecutive entries to `out`.
 pub(crate) fn encode_entries(
     log_id: u64,
     out: &mut Vec<u8>,
@@ -54,7 +54,7 @@ pub(crate) fn encode_entries(
     });
 }
 
-/// Appends any other record to `out`.
+/// Appends a record of any kind except entries to `out`.
 pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
     match stored {
         Stored::Entries { .. } => unreachable!("entries are encoded with their payloads"),
@@ -123,16 +123,16 @@ pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
     }
 }
 
-/// A record found in a payload.
+/// A record in a frame's payload, verified but not yet decoded.
 #[derive(Debug)]
 pub(crate) struct Found<'a> {
-    /// Bytes of header and body.
+    /// Size of the header and body, in bytes.
     pub(crate) len: usize,
     kind: u8,
     body: &'a [u8],
 }
 
-/// Splits off the record at `start`. `None`: these bytes are no record of this log.
+/// Returns the record at `start`, or `None` if the bytes are not a valid record of this log.
 pub(crate) fn next_record(log_id: u64, payload: &[u8], start: usize) -> Option<Found<'_>> {
     let bytes = payload.get(start..)?;
     let header = bytes.get(..RECORD_HEADER)?;
@@ -147,7 +147,8 @@ pub(crate) fn next_record(log_id: u64, payload: &[u8], start: usize) -> Option<F
 }
 
 impl Found<'_> {
-    /// The record, without the payloads of entries. `None`: no record this version writes.
+    /// Decodes the record, skipping entry payloads. Returns `None` if this version could not have
+    /// written it.
     pub(crate) fn decode(&self) -> Option<Stored> {
         let mut body = Decoder { rest: self.body };
         let group = GroupId(body.number()?);
@@ -198,7 +199,7 @@ impl Found<'_> {
         body.rest.is_empty().then_some(stored)
     }
 
-    /// The entries of a record of entries, each payload an allocation of its own.
+    /// Decodes a record of entries, copying each payload into its own allocation.
     pub(crate) fn entries(&self) -> Option<(GroupId, Vec<Entry>)> {
         if self.kind != kind::ENTRIES && self.kind != kind::CARRIED_ENTRIES {
             return None;
@@ -223,7 +224,7 @@ pub(crate) fn spans_of(entries: &[Entry]) -> Vec<Span> {
     spans
 }
 
-/// Bytes an entry takes in a record, at most.
+/// Returns an upper bound on an entry's encoded size, in bytes.
 pub(crate) fn entry_bytes_max(entry: &Entry) -> usize {
     const NUMBERS: usize = 32;
     let steps = match &entry.payload {
@@ -326,7 +327,7 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
-/// Reads a body from the front; every method answers `None` when the bytes do not fit.
+/// A sequential reader of a record body. Every method returns `None` if the bytes are malformed.
 struct Decoder<'a> {
     rest: &'a [u8],
 }
@@ -410,7 +411,8 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// The first index and the number of entries, which the bytes that are left can hold.
+    /// Reads the first index and the entry count, and checks that the remaining bytes can hold that
+    /// many entries.
     fn first_and_count(&mut self) -> Option<(u64, usize)> {
         const ENTRY_BYTES_MIN: usize = 2;
         let first = self.number()?;

@@ -1,4 +1,4 @@
-//! What can go wrong, as the choices a caller has.
+//! Log errors, classified by how the caller should react.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,61 +7,63 @@ use std::sync::Arc;
 use tinykv_env::{ErrorClass, classify};
 use tinykv_raft::{GroupId, LogIndex};
 
-/// Errors of opening and writing.
+/// An error from opening or writing the log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    /// Options that contradict each other. Nothing was touched.
+    /// The options are inconsistent. Nothing was changed.
     #[error("{0}")]
     InvalidOptions(String),
-    /// Written by a newer version. Nothing was touched.
+    /// The log was written by a newer version. Nothing was changed.
     #[error("{path} has format {found}; this version reads up to {supported}", path = path.display())]
     NewerFormat {
-        /// The file that says so.
+        /// The file with the newer format.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u16,
-        /// The newest format known here.
+        /// The newest format version that this build supports.
         supported: u16,
     },
-    /// The directory is not a usable log: its identity is unreadable, or missing beside
-    /// segments. An operator has to look.
+    /// The directory is not a usable log, for example because its identity file is unreadable, or
+    /// is missing although segments exist. An operator must intervene.
     #[error("{path} is damaged: {what}", path = path.display())]
     Unusable {
-        /// The file or directory.
+        /// The damaged file or directory.
         path: PathBuf,
-        /// What is wrong, as a clause.
+        /// A description of the damage, as a clause.
         what: &'static str,
     },
-    /// One record is larger than a segment can take. Nothing was written.
+    /// A record is too large for a segment. Nothing was written.
     #[error("a record of {bytes} bytes does not fit the log's limit of {bytes_max} bytes")]
     TooLarge {
-        /// Its encoded size.
+        /// The record's encoded size, in bytes.
         bytes: usize,
-        /// See [`crate::Wal::record_bytes_max`].
+        /// The limit; see [`crate::Wal::record_bytes_max`].
         bytes_max: usize,
     },
-    /// Disk or quota is full. Nothing was promised; it may be tried again.
+    /// The disk is full or the quota is exceeded. Nothing was acknowledged, and the call may be
+    /// retried.
     #[error("no disk space for the log: {0}")]
     DiskFull(Arc<io::Error>),
-    /// All segments are in use by entries that may not be cut. Nothing was written; it may be
-    /// tried again after a flush and a truncation.
+    /// All segments hold entries that cannot be truncated yet. Nothing was written, and the call
+    /// may be retried after a flush and a truncation.
     #[error("the log is full: all {segments_max} segments are in use")]
     Full {
-        /// The limit.
+        /// The maximum number of segments.
         segments_max: u32,
     },
-    /// A call failed for another reason, such as a lack of file descriptors. Nothing was promised;
-    /// it may be tried again.
+    /// A system call failed for another reason, such as a lack of file descriptors. Nothing was
+    /// acknowledged, and the call may be retried.
     #[error("log: {0}")]
     Io(Arc<io::Error>),
-    /// An fsync of the log failed: what it covered may be lost whatever a later one says. The
-    /// process has to stop (D4).
-    #[error("log fsync failed, nothing can be promised any more: {0}")]
+    /// An fsync of the log failed. The data it covered may be lost even if a later fsync succeeds,
+    /// so the process must stop (D4).
+    #[error("log fsync failed, so durability cannot be guaranteed: {0}")]
     Failed(Arc<io::Error>),
 }
 
 impl WalError {
-    /// Whether nothing was promised and the same call may succeed later.
+    /// Returns whether the error is transient: nothing was acknowledged, and the same call may
+    /// succeed later.
     pub fn is_passing(&self) -> bool {
         matches!(
             self,
@@ -70,7 +72,7 @@ impl WalError {
     }
 }
 
-/// Of a call on which no promise rests.
+/// Converts the error of a call that no durability guarantee depends on.
 impl From<io::Error> for WalError {
     fn from(error: io::Error) -> WalError {
         match classify(&error) {
@@ -80,39 +82,39 @@ impl From<io::Error> for WalError {
     }
 }
 
-/// Errors of reading entries back.
+/// An error from reading entries.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The group is not in the log.
     #[error("group {0} is not in the log")]
     UnknownGroup(GroupId),
-    /// The first entry asked for is cut off already: only a snapshot helps.
-    #[error("group {group}: the log is cut up to {upto}")]
+    /// The first requested entry has been truncated, so a snapshot is needed instead.
+    #[error("group {group}: the log is truncated up to {upto}")]
     Truncated {
-        /// Whose log.
+        /// The group whose log was read.
         group: GroupId,
-        /// The last index cut off.
+        /// The last truncated index.
         upto: LogIndex,
     },
-    /// The log does not reach that far.
+    /// The first requested entry is beyond the end of the log.
     #[error("group {group}: the log ends at {last}")]
     BeyondEnd {
-        /// Whose log.
+        /// The group whose log was read.
         group: GroupId,
-        /// The last index there is.
+        /// The last index in the group's log.
         last: LogIndex,
     },
-    /// What stands in the file is not what was written. The group's log is damaged (D6).
+    /// The file's contents differ from what was written. The group's log is damaged (D6).
     #[error("{path} is damaged at offset {offset}: {what}", path = path.display())]
     Corrupt {
         /// The segment file.
         path: PathBuf,
-        /// Bytes from its start.
+        /// The offset in the file, in bytes.
         offset: u64,
-        /// What is wrong, as a clause.
+        /// A description of the damage, as a clause.
         what: &'static str,
     },
-    /// The read itself failed.
+    /// The read failed with an I/O error.
     #[error("log: {0}")]
     Io(Arc<io::Error>),
 }

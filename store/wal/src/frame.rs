@@ -1,4 +1,4 @@
-//! A frame: the unit that is written, and that is there after a crash or not.
+//! Frames, the atomic unit of writing: after a crash a frame is either complete or absent.
 //!
 //! ```text
 //!  0  crc32c of the log's id and of everything from 4 on     32  end of the frame before this one
@@ -9,67 +9,69 @@
 //! 24  own number, one more than the frame before             64  payload: records
 //! ```
 //!
-//! Frames start at multiples of [`FRAME_ALIGN`]; the first after a sync starts a page of its own
-//! ([`SYNC_ALIGN`]), so that no torn write can touch what was synced. A recycled file is full of
-//! frames of its former lives: segment and offset under the checksum tell them apart. The log's
-//! id is not in the frame, so no value that a client stores can pass for one.
+//! Frames start at multiples of [`FRAME_ALIGN`]. The first frame after a sync starts a new page
+//! ([`SYNC_ALIGN`]), so that a torn write cannot damage synced data. A recycled file still contains
+//! frames from its earlier uses; the checksummed segment number and offset distinguish them. The
+//! log's id is covered by the checksum but not stored in the frame, so a client's value cannot be
+//! mistaken for a frame.
 //!
-//! Everything a header claims about the past was durable, or decided by a recovery, *before* the
-//! frame was written. So any frame that survives a crash tells the truth, whether or not its
-//! neighbours survived.
+//! Everything that a header records about earlier frames was durable, or decided by a recovery,
+//! *before* the frame was written. Any frame that survives a crash is therefore accurate, whether
+//! or not its neighbours survived.
 
 use crate::Position;
 
-/// Frames start at multiples of this.
+/// Alignment of frames, in bytes.
 pub(crate) const FRAME_ALIGN: u32 = 64;
-/// Bytes before the payload.
+/// Size of a frame's header, in bytes.
 pub(crate) const FRAME_HEADER: u32 = 64;
-/// The first frame after a sync starts at a multiple of this: what disks write as a whole.
+/// Alignment of the first frame after a sync, in bytes. Disks write units of this size as a whole.
 pub(crate) const SYNC_ALIGN: u32 = 4096;
 /// The newest format this version reads, and the one it writes.
 pub(crate) const FORMAT_VERSION: u16 = 1;
 
 const MAGIC: u32 = 0x4c57_4b54;
 
-/// What stands before the payload of a frame.
+/// The header that precedes a frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
-    /// Where the frame stands.
+    /// The frame's position in the log.
     pub(crate) position: Position,
-    /// One more than the frame before; the first frame of a log has 1.
+    /// The frame's sequence number. The first frame of a log is number 1.
     pub(crate) number: u64,
-    /// Where the frame before ended. Whatever stands between is no part of the log: it was torn
-    /// and cut off by a recovery.
+    /// The end of the previous frame. Any data between there and this frame is a torn tail that a
+    /// recovery discarded, and is not part of the log.
     pub(crate) continues: Position,
-    /// The end of the last frame known fsynced when this one was written (D5).
+    /// The end of the last frame known to be fsynced when this one was written (D5).
     pub(crate) durable_upto: Position,
-    /// Segments below are dead.
+    /// The oldest segment in use. Lower segments are dead.
     pub(crate) oldest: u32,
-    /// Segment files that existed: more than are found means that one was lost.
+    /// The number of segment files that existed. If recovery finds fewer, a file was lost.
     pub(crate) files: u32,
-    /// Damage below this was found by an earlier start, and the groups it hit are marked.
+    /// Damage before this position was found by an earlier recovery, which marked the affected
+    /// groups.
     pub(crate) damage_known: Position,
-    /// Bytes behind the header.
+    /// Size of the payload, in bytes.
     pub(crate) payload_len: u32,
 }
 
-/// Why bytes are no frame.
+/// The reason that bytes could not be read as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoFrame {
-    /// Not a frame of this log at this place.
+    /// There is no valid frame of this log at this offset.
     Absent,
     /// A frame with a format that this version does not know.
     Newer(u16),
 }
 
 impl FrameHeader {
-    /// The position behind the frame, aligned.
+    /// Returns the aligned position at which the frame ends.
     pub(crate) fn end(&self) -> Position {
         let bytes = align(FRAME_HEADER + self.payload_len, FRAME_ALIGN);
         Position(self.position.0 + u64::from(bytes))
     }
 
-    /// Fills the first bytes of `frame`, which holds the payload already.
+    /// Writes the header and checksum to the start of `frame`, which already contains the payload.
     pub(crate) fn seal(&self, log_id: u64, frame: &mut [u8]) {
         assert_eq!(
             frame.len(),
@@ -139,17 +141,17 @@ impl FrameHeader {
     }
 }
 
-/// Whether the bytes begin like a frame of some log; nothing is verified.
+/// Returns whether the bytes carry a frame's magic number. Nothing else is verified.
 pub(crate) fn looks_like_frame(bytes: &[u8]) -> bool {
     bytes.get(4..8) == Some(&MAGIC.to_le_bytes()[..])
 }
 
-/// The checksum of frames and records: it covers the log's id, which no client can know.
+/// Computes the checksum of a frame or record. It covers the log's id, which clients cannot know.
 pub(crate) fn checksum(log_id: u64, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&log_id.to_le_bytes()), bytes)
 }
 
-/// The next multiple of `to`, a power of two.
+/// Rounds `offset` up to a multiple of `to`, which must be a power of two.
 pub(crate) fn align(offset: u32, to: u32) -> u32 {
     debug_assert!(to.is_power_of_two());
     (offset + to - 1) & !(to - 1)

@@ -1,9 +1,9 @@
-//! What decodes bytes from segments, for the fuzzer in `store/fuzz` and for the ordinary tests,
-//! which replay what the fuzzer kept.
+//! Fuzz targets for the segment decoders. The fuzzer in `store/fuzz` runs them, and the ordinary
+//! tests replay its corpus.
 //!
-//! Checksums are made to hold, for they would keep the fuzzer out; what is left to stand between
-//! any bytes and the books are the decoders: no panic, no endless loop, and no memory beyond a few
-//! times the bytes themselves.
+//! The targets fix up checksums, which would otherwise reject nearly all input. That leaves only
+//! the decoders between arbitrary bytes and the index. They must not panic, loop forever, or
+//! allocate more than a few times the input size.
 
 #[path = "../../fuzz/target.rs"]
 mod target;
@@ -22,7 +22,7 @@ pub use target::Target;
 
 const LOG: u64 = 0x1234_5678_9abc_def0;
 
-/// All of this crate.
+/// All fuzz targets of this crate.
 pub const TARGETS: [Target; 2] = [
     Target {
         name: "wal_records",
@@ -36,7 +36,7 @@ pub const TARGETS: [Target; 2] = [
     },
 ];
 
-/// A payload: records whose lengths are cut to what is there.
+/// Decodes `data` as a frame's payload, after clamping record lengths to the available bytes.
 fn records(data: &[u8]) {
     let mut bytes = data.to_vec();
     let mut at = 0;
@@ -76,7 +76,8 @@ fn records_seed() -> Vec<u8> {
     out
 }
 
-/// A segment: whatever looks like a frame and says where it is gets a checksum that holds.
+/// Decodes `data` as a segment, after giving a valid checksum to everything that looks like a
+/// frame.
 fn frames(data: &[u8]) {
     let mut contents = data.to_vec();
     for at in (0..contents.len()).step_by(FRAME_ALIGN as usize) {

@@ -1,9 +1,9 @@
-//! Where everything is: the books of the log, in memory, shared by the writer and the readers.
+//! The in-memory index of the log, shared by the writer and the readers.
 //!
-//! The same `apply` serves the writer, after each batch, and recovery, which replays the log from
-//! its oldest segment on. That segment is rarely the first ever written, so a replay may meet
-//! records of a group before the carried record that tells of its birth; it takes them as they
-//! come, and [`Index::check`] says at the end what does not add up.
+//! The writer calls `apply` after each batch, and recovery calls it while replaying the log from
+//! its oldest segment. That segment is rarely the first one ever written, so a replay may encounter
+//! a group's records before the carried record that holds its birth. The replay applies records in
+//! log order, and [`Index::check`] reports inconsistencies at the end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,73 +16,75 @@ use crate::segment::Segment;
 use crate::stored::{GroupState, Span, Stored};
 use crate::{Extent, Position};
 
-/// The books.
+/// The state of all groups, and the positions of their entries.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Segments in use by their numbers; the last one is written to.
+    /// The segments in use, by number. The last one is being written.
     pub(crate) segments: BTreeMap<u32, SegmentUse>,
-    /// Groups that live.
+    /// The live groups.
     pub(crate) groups: BTreeMap<GroupId, GroupLog>,
-    /// Tombstones nobody forgot.
+    /// The tombstones that have not been forgotten.
     pub(crate) tombstones: BTreeMap<GroupId, Tombstone>,
-    /// Everything before this stands in the files; what is behind is being written.
+    /// Everything before this position has been written to the files. Later data is still being
+    /// written.
     pub(crate) written: Position,
-    /// Everything before this is durable.
+    /// Everything before this position is durable.
     pub(crate) durable: Position,
 }
 
 /// A segment in use.
 #[derive(Debug)]
 pub(crate) struct SegmentUse {
-    /// The file. Who reads from it holds a clone, and it is not recycled before that is gone.
+    /// The segment's file. Readers hold a clone, which prevents recycling until it is dropped.
     pub(crate) segment: Arc<Segment>,
-    /// Every group that may have something alive here, with the indexes that its entries here had.
+    /// Every group that may have live records in this segment, with the range of entry indexes that
+    /// it wrote here.
     pub(crate) groups: BTreeMap<GroupId, Option<IndexRange>>,
 }
 
-/// Indexes of entries, both ends included.
+/// An inclusive range of entry indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRange {
     pub(crate) first: LogIndex,
     pub(crate) last: LogIndex,
 }
 
-/// A tombstone.
+/// The tombstone of a destroyed group.
 #[derive(Debug)]
 pub(crate) struct Tombstone {
     pub(crate) payload: Bytes,
-    /// The segment of its newest record.
+    /// The segment that holds the tombstone's newest record.
     pub(crate) at: u32,
 }
 
-/// One group.
+/// One group's state and the positions of its entries.
 #[derive(Debug, Default)]
 pub(crate) struct GroupLog {
     pub(crate) state: GroupState,
-    /// The segment of the last record that told the whole state: a replay from there on knows
-    /// it. 0: none was met yet (in a replay only).
+    /// The segment of the last record that holds the group's full state, which a replay from that
+    /// segment recovers. It is 0 during a replay until such a record is found.
     pub(crate) state_at: u32,
-    /// Runs of entries by their first index; disjoint, and outside a replay without gaps.
+    /// Runs of entries, by first index. They are disjoint, and have no gaps except during a replay.
     runs: BTreeMap<LogIndex, Run>,
-    /// Bytes of their records.
+    /// Total size of the runs' records, in bytes.
     bytes: u64,
 }
 
-/// Consecutive entries of one term that one record holds.
+/// Consecutive entries of one term in a single record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// What of it counts.
+    /// The entries of the record that are still live.
     pub(crate) span: Span,
-    /// Where the record begins.
+    /// The position of the record.
     pub(crate) at: Position,
-    /// Bytes of the record.
+    /// Size of the record, in bytes.
     pub(crate) len: u32,
-    /// A copy of what was durable already.
+    /// Whether the record is a copy of entries that were already durable.
     carried: bool,
 }
 
 impl Index {
-    /// Enters a record that stands at `at` and takes `len` bytes.
+    /// Applies a record of `len` bytes at position `at` to the index.
     pub(crate) fn apply(&mut self, stored: &Stored, at: Position, len: u32) {
         let id = stored.group();
         match stored {
@@ -134,13 +136,13 @@ impl Index {
         }
     }
 
-    /// Bytes of the records that hold living entries.
+    /// Returns the total size of the records that hold live entries, in bytes.
     pub(crate) fn entry_bytes(&self) -> u64 {
         self.groups.values().map(|log| log.bytes).sum()
     }
 
-    /// After a replay: cuts every log at its first gap and names the groups that had one, or that
-    /// nothing told the birth of.
+    /// Truncates every group's log at its first gap, after a replay. Returns the groups that had a
+    /// gap or no record of their birth.
     pub(crate) fn check(&mut self) -> Vec<GroupId> {
         let mut inconsistent = Vec::new();
         for (id, group) in &mut self.groups {
@@ -152,7 +154,7 @@ impl Index {
         inconsistent
     }
 
-    /// The groups as [`crate::Recovered`] names them.
+    /// Returns the groups in the form used by [`crate::Recovered`].
     pub(crate) fn recovered_groups(&self) -> BTreeMap<GroupId, RecoveredGroup> {
         let recovered = |log: &GroupLog| RecoveredGroup {
             birth: log.state.birth.clone(),
@@ -221,7 +223,7 @@ impl GroupLog {
         }
     }
 
-    /// The last entry; where the log begins when it is empty.
+    /// Returns the last entry, or the truncation point if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
         match self.runs.last_key_value() {
             Some((_, run)) => EntryId {
@@ -232,7 +234,7 @@ impl GroupLog {
         }
     }
 
-    /// The term of an index from the truncation point to the last entry, both included.
+    /// Returns the term of an index between the truncation point and the last entry, inclusive.
     pub(crate) fn term(&self, index: LogIndex) -> Option<Term> {
         if index == self.state.truncated.index {
             return Some(self.state.truncated.term);
@@ -241,7 +243,7 @@ impl GroupLog {
         (run.span.last >= index).then_some(run.span.term)
     }
 
-    /// Runs that hold indexes from `from` on, in order.
+    /// Returns the runs that hold `from` and later indexes, in order.
     pub(crate) fn runs_from(&self, from: LogIndex) -> impl Iterator<Item = &Run> {
         let first = self
             .runs
@@ -254,8 +256,8 @@ impl GroupLog {
             .filter(move |run| run.span.last >= from)
     }
 
-    /// Runs whose records stand in a segment, in order of index. `range` holds the indexes that entries of
-    /// the group ever had there.
+    /// Returns the runs whose records are in `segment`, in index order. `range` covers all indexes
+    /// that the group ever wrote to that segment.
     pub(crate) fn runs_in(
         &self,
         segment: u32,
@@ -276,7 +278,7 @@ impl GroupLog {
         self.runs.insert(run.span.first, run);
     }
 
-    /// The last index that is durable when everything before `durable` is.
+    /// Returns the last durable index, given that everything before `durable` is durable.
     pub(crate) fn durable_index(&self, durable: Position) -> LogIndex {
         let mut last = self.last().index;
         for run in self.runs.values().rev() {
@@ -320,7 +322,7 @@ impl GroupLog {
         self.state.truncated = upto;
     }
 
-    /// Forgets the positions of `first..=last`.
+    /// Removes the entries `first..=last` from the index.
     fn clear(&mut self, first: LogIndex, last: LogIndex) {
         if self
             .runs
@@ -330,7 +332,7 @@ impl GroupLog {
             return;
         }
         let cleared: Vec<Run> = if first == LogIndex(0) {
-            // A log is cut at its start most of the time, and by many entries.
+            // Fast path for the common case: many entries are removed from the start of the log.
             let behind = self.runs.split_off(&LogIndex(last.0.saturating_add(1)));
             let cleared = std::mem::replace(&mut self.runs, behind);
             cleared.into_values().collect()
@@ -360,8 +362,8 @@ impl GroupLog {
         }
     }
 
-    /// Cuts the log where the first index is missing or a term falls. True: there was no such
-    /// place.
+    /// Truncates the log at the first missing index or decreasing term. Returns `true` if there was
+    /// none.
     fn cut_at_gap(&mut self) -> bool {
         let mut expected = self.state.truncated.index.next();
         let mut term = self.state.truncated.term;

@@ -1,10 +1,10 @@
-//! Maintenance of the log: dead segments become spare files, what keeps an old segment alive is copied
-//! forward, space is reserved ahead, and an idle log says what it knows to be durable.
+//! Log maintenance: recycles dead segments, copies live records out of old segments, reserves
+//! space, and advances the watermark of an idle log.
 //!
-//! Order is everything here (invariant 9). What a segment held is dead because of records that
-//! may not be synced yet, or lives on in copies that are not. So: write the copies, sync, only
-//! then write a frame that calls the segment dead, sync that, and only then let the file be
-//! written over.
+//! The order of the steps is essential (invariant 9). A segment's records are either made obsolete
+//! by newer records or replaced by copies, and neither may be synced yet. Maintenance therefore
+//! writes the copies, syncs, writes a frame that declares the segment dead, and syncs again. Only
+//! then may the file be overwritten.
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, LogIndex};
@@ -16,20 +16,21 @@ use crate::stored::Stored;
 use crate::writer::Purpose;
 use crate::{Maintenance, ReadError, SpareFile, Wal, WalError};
 
-/// Segments emptied by copying in one call, so that a call stays short.
+/// Maximum number of segments copied forward per call, which keeps each call short.
 const COPIED_PER_CALL: u32 = 2;
 
-/// A segment is copied forward when no more than this part of it is entries that live: the rest
-/// is better cut by their groups.
+/// A segment is copied forward if live entries take at most `1 / COPY_PART` of it. Above that, it
+/// is cheaper for the groups to truncate them.
 const COPY_PART: u64 = 4;
 
-/// A log of fewer files than this needs each of them: one that is out to be filled could make it full.
+/// Minimum file limit for filling spare files outside the writer. A smaller log needs every file,
+/// and could become full while one is being filled.
 const FILES_MANY: u32 = 16;
 
 impl Wal {
-    /// Recycles segments, copies forward what keeps old ones alive, reserves space ahead and,
-    /// when nothing was appended since the last call, syncs and leaves a watermark. To be called
-    /// after truncations, and every 100 ms or so.
+    /// Recycles segments, copies live records out of old ones, and reserves space. If nothing was
+    /// appended since the last call, also syncs and writes a watermark. Call this after truncations
+    /// and about every 100 ms.
     pub fn maintain(&mut self) -> Result<Maintenance, WalError> {
         self.usable()?;
         let mut maintenance = Maintenance::default();
@@ -55,8 +56,9 @@ impl Wal {
         !self.is_filling && ready < wanted && (may_create || self.pool.spare() > ready)
     }
 
-    /// The next file that has to be made ready, if any is wanted: filling it takes longer than writes
-    /// should wait. It is given back to [`Wal::end_spare`]; until then [`Wal::maintain`] fills none.
+    /// Returns the next spare file to fill, if one is needed. Filling takes too long to block
+    /// writes, so the caller does it and passes the file to [`Wal::end_spare`]. Until then,
+    /// [`Wal::maintain`] fills no files.
     pub fn begin_spare(&mut self) -> Result<Option<SpareFile>, WalError> {
         self.usable()?;
         if !self.wants_spare() || self.options.segments_max < FILES_MANY {
@@ -70,13 +72,13 @@ impl Wal {
         }))
     }
 
-    /// Takes a file back, ready or not.
+    /// Takes back a spare file, whether or not it was completely filled.
     pub fn end_spare(&mut self, file: SpareFile) {
         self.is_filling = false;
         self.pool.give(file.spare.file, file.spare.filled);
     }
 
-    /// Syncs, and writes a frame whose watermark covers everything that was said (D5).
+    /// Syncs, and writes a frame whose watermark covers all records (D5).
     fn leave_watermark(&mut self) -> Result<(), WalError> {
         self.sync()?;
         if self.covered < self.last_record {
@@ -100,7 +102,8 @@ impl Wal {
                     break;
                 }
                 if alive.entry_bytes > self.segment_len(number) / COPY_PART {
-                    // Also when they are copied: the copies may take as many segments again.
+                    // Report the pins even if the entries are copied, because the copies may fill
+                    // just as many segments.
                     maintenance.pinned.clone_from(&alive.pins);
                     if !self.is_copying_urgent(number, numbers.len()) {
                         break;
@@ -109,11 +112,11 @@ impl Wal {
                 if copied == COPIED_PER_CALL {
                     break;
                 }
-                // A copy counts as durable, so what it is taken from must be.
+                // Copies are treated as durable, so the originals must be durable first.
                 let synced = self.sync();
                 let copy = synced.and_then(|_| self.copy_forward(number, &alive, maintenance));
                 if copy.is_err() || !maintenance.unreadable.is_empty() {
-                    // What is dead already is let go all the same.
+                    // Segments that are already dead are still released.
                     tolerate(copy, maintenance)?;
                     break;
                 }
@@ -132,11 +135,11 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether a segment is copied forward however much of it lives.
+    /// Returns whether a segment must be copied forward regardless of how much of it is live.
     ///
-    /// A group that cannot commit cannot be cut either. Before it fills the log for all others
-    /// its entries are copied whatever they take, as long as most of the log behind is dead: else
-    /// the copying would never end.
+    /// A group that cannot commit cannot be truncated either. Its entries are copied, whatever
+    /// their size, before it fills the log for all other groups. At least half of the log must be
+    /// dead, because otherwise the copying would never end.
     fn is_copying_urgent(&self, number: u32, used: usize) -> bool {
         let half = used as u64 * self.segment_len(number) / 2;
         let urgent = (self.options.segments_target + self.options.segments_max) / 2;
@@ -147,7 +150,8 @@ impl Wal {
         u64::from(self.index.lock().segments[&number].segment.len)
     }
 
-    /// Everything below `self.oldest` is dead or copied, durably: say so, and let go.
+    /// Records that the segments below `self.oldest` are dead, and releases them. Their live
+    /// records must already be durably copied.
     fn declare_dead(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
         self.write_parts(&[], Purpose::Maintenance)?;
         self.sync()?;
@@ -162,7 +166,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Appends copies of all that lives in a segment, unless some of it is damaged.
+    /// Appends copies of all live records in a segment, unless any of them is damaged.
     fn copy_forward(
         &mut self,
         number: u32,
@@ -173,7 +177,7 @@ impl Wal {
         for (group, _) in &alive.pins {
             match self.copies_of(*group, number) {
                 Ok(copies) => parts.extend(copies),
-                // A read that failed may succeed next time.
+                // A failed read may succeed on the next call.
                 Err(ReadError::Io(error)) => return Err(WalError::Io(error)),
                 Err(_) => maintenance.unreadable.push(*group),
             }
@@ -184,7 +188,7 @@ impl Wal {
         Ok(())
     }
 
-    /// The living entries of a group in a segment, encoded anew.
+    /// Reads and re-encodes a group's live entries in a segment.
     fn copies_of(&self, group: GroupId, number: u32) -> Result<Vec<Part>, ReadError> {
         let (segment, runs) = {
             let index = self.index.lock();
@@ -208,20 +212,21 @@ impl Wal {
     }
 }
 
-/// What keeps a segment in use.
+/// The live records that keep a segment in use.
 #[derive(Debug, Default)]
 struct Alive {
     anything: bool,
-    /// States and tombstones, ready to be carried forward.
+    /// Group states and tombstones, ready to be copied forward.
     states: Vec<Stored>,
-    /// Groups with entries here, and the last index of those.
+    /// The groups with live entries in the segment, each with the last index of those entries.
     pins: Vec<(GroupId, LogIndex)>,
-    /// Bytes of the records that hold these entries.
+    /// Total size of the records that hold these entries, in bytes.
     entry_bytes: u64,
 }
 
 impl Alive {
-    /// Looks through a segment; no further than the first living thing unless `all` is wanted.
+    /// Collects a segment's live records. Stops at the first group that has any, unless `all` is
+    /// set.
     fn of(index: &Index, number: u32, all: bool) -> Alive {
         let mut alive = Alive::default();
         let Some(segment) = index.segments.get(&number) else {
@@ -274,7 +279,8 @@ impl Alive {
     }
 }
 
-/// What passes by itself is reported, not an error of the maintenance: the next call does the rest.
+/// Records a transient error in `maintenance` instead of returning it. The next call finishes the
+/// work.
 fn tolerate(result: Result<(), WalError>, maintenance: &mut Maintenance) -> Result<(), WalError> {
     match result {
         Err(WalError::DiskFull(_)) => maintenance.low_on_space = true,

@@ -1,23 +1,26 @@
-//! How large the log may be.
+//! Size limits of the log.
 
 use crate::WalError;
 use crate::frame::{FRAME_HEADER, SYNC_ALIGN};
 
-/// Sizes and limits of the log. All bytes are reserved on disk ahead of use.
+/// Sizes and limits of the log. Disk space is always reserved before it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalOptions {
-    /// Bytes of a segment file; a multiple of 4096 and at least 16 KiB. One record (one entry,
-    /// one payload) must fit: [`crate::Wal::record_bytes_max`]. It takes effect for new files.
+    /// Size of a segment file, in bytes: a multiple of 4096 and at least 16 KiB. Each record (one
+    /// entry or one payload) must fit in a segment; see [`crate::Wal::record_bytes_max`]. A change
+    /// applies to new files.
     pub segment_bytes: u32,
-    /// From this many segments in use on, [`crate::Wal::maintain`] copies forward what keeps the
-    /// oldest one alive, and names the groups whose entries are too many for that.
+    /// Target number of segments in use. Above it, [`crate::Wal::maintain`] copies the oldest
+    /// segment's live records forward, and reports the groups that have too many entries to copy.
     pub segments_target: u32,
-    /// Never more files than this for new data. When all but two are in use, `append` answers
-    /// [`WalError::Full`] until something is truncated; truncations, tombstones, maintenance and
-    /// openings may still begin a segment. A log within its target takes a batch of any size.
+    /// Maximum number of files for new data. When all but two are in use, `append` returns
+    /// [`WalError::Full`] until the log is truncated. Truncations, tombstones, maintenance and
+    /// opening the log may still start a segment. A log within its target accepts a batch of any
+    /// size.
     pub segments_max: u32,
-    /// Files kept ready for use ahead of need, so that a full disk shows before a write needs
-    /// the space: [`crate::Wal::append`] answers [`WalError::DiskFull`] with nothing written.
+    /// Number of files prepared in advance, so that a full disk is detected before a write needs
+    /// the space. [`crate::Wal::append`] then returns [`WalError::DiskFull`] without writing
+    /// anything.
     pub segments_spare: u32,
 }
 
@@ -33,7 +36,7 @@ impl Default for WalOptions {
 }
 
 impl WalOptions {
-    /// Refuses options that contradict each other, with one sentence.
+    /// Checks that the options are consistent. The error describes the problem in one sentence.
     pub fn validate(&self) -> Result<(), WalError> {
         let refuse = |sentence: String| Err(WalError::InvalidOptions(sentence));
         if !self.segment_bytes.is_multiple_of(SYNC_ALIGN)
@@ -50,15 +53,15 @@ impl WalOptions {
         }
         if self.segments_max < self.segments_target + 2 + self.segments_spare {
             return refuse(format!(
-                "segments_max is {}, but must exceed segments_target ({}) and segments_spare ({}) \
-                 together by 2",
+                "segments_max is {}, but must be at least segments_target ({}) + \
+                 segments_spare ({}) + 2",
                 self.segments_max, self.segments_target, self.segments_spare
             ));
         }
         Ok(())
     }
 
-    /// The largest payload of a frame in a segment of this size.
+    /// Returns the maximum payload of a frame in a segment of this size, in bytes.
     pub(crate) fn payload_max(segment_bytes: u32) -> usize {
         (segment_bytes - FRAME_HEADER) as usize
     }

@@ -1,4 +1,4 @@
-//! From a caller's batch to encoded records, checked against the books first.
+//! Checks a caller's batch against the index and encodes its records.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,22 @@ use crate::index::{GroupLog, Index};
 use crate::stored::{Span, Stored};
 use crate::{Batch, Record, WalError};
 
-/// An encoded record and what it means.
+/// An encoded record, together with its decoded form for the index.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) bytes: Vec<u8>,
     pub(crate) stored: Stored,
 }
 
-/// Entries are cut into records of about this size, so that reading one back is cheap.
+/// Target size of a record of entries, in bytes. Splitting at this size keeps reading one entry
+/// cheap.
 const RECORD_BYTES_TARGET: usize = 256 << 10;
 
-/// Checks a batch against the books: how each record is stored. `None`: it is entries, or changes
-/// nothing any more.
+/// Checks a batch against the index and returns the stored form of each record. The result is
+/// `None` for entries, and for records that have no effect.
 ///
 /// # Panics
-/// When a record is impossible after those before it.
+/// Panics if a record is inconsistent with the preceding records.
 pub(crate) fn check_batch(index: &Index, batch: &Batch) -> Vec<Option<Stored>> {
     let mut view = View {
         index,
@@ -59,8 +60,8 @@ pub(crate) fn encode_batch(
     }
 }
 
-/// Encodes entries into records of about the target size, none larger than a segment can take
-/// unless one entry is.
+/// Encodes entries into records of about the target size. A record exceeds `payload_max` only if a
+/// single entry does.
 pub(crate) fn encode_entries(
     log_id: u64,
     group: GroupId,
@@ -93,27 +94,28 @@ pub(crate) fn encode_entries(
     }
 }
 
-/// The books as they will be when the records checked so far are in them.
+/// The index as it will be after applying the records checked so far.
 struct View<'a> {
     index: &'a Index,
-    /// Groups that the batch has touched; `None`: dead.
+    /// The groups that the batch has changed. `None` marks a destroyed group.
     changed: BTreeMap<GroupId, Option<Outline>>,
 }
 
-/// As much of a group as later records of a batch can depend on.
+/// The part of a group's state that later records in a batch can depend on.
 #[derive(Clone, Debug)]
 struct Outline {
     truncated: EntryId,
     last: EntryId,
-    /// The log as before the batch holds for indexes up to here.
+    /// The last index up to which the log is unchanged by the batch.
     original_upto: LogIndex,
-    /// Entries of the batch, oldest first; later ones win.
+    /// The batch's entries, oldest first. Later entries override earlier ones.
     appended: Vec<Span>,
     installing: bool,
 }
 
 impl View<'_> {
-    /// Asserts that the record is possible, and says how it is stored.
+    /// Asserts that the record is consistent with the preceding records, and returns its stored
+    /// form.
     fn check(&mut self, record: &Record) -> Option<Stored> {
         let group = record.group();
         Some(match record {
@@ -129,7 +131,7 @@ impl View<'_> {
                 }
             }
             Record::Truncated { upto, .. } => {
-                // The maintenance of the log may have cut further already.
+                // Log maintenance may already have truncated further.
                 if upto.index < self.outline(group, "a truncation").truncated.index {
                     return None;
                 }
@@ -218,7 +220,7 @@ impl View<'_> {
         outline.appended.extend(spans_of(entries));
     }
 
-    /// Whether cutting up to an entry leaves nothing of the log.
+    /// Truncates the group's outline up to `upto`. Returns whether this discards the whole log.
     fn cut(&mut self, group: GroupId, upto: EntryId, what: &str) -> bool {
         let original = self.index.groups.get(&group);
         let outline = self.outline(group, what);
@@ -268,7 +270,7 @@ impl View<'_> {
 }
 
 impl Outline {
-    /// An empty log that begins behind an entry.
+    /// Creates the outline of an empty log that starts after `truncated`.
     fn new(truncated: EntryId) -> Outline {
         Outline {
             truncated,

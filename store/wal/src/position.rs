@@ -1,9 +1,9 @@
-//! Where something stands in the log.
+//! Positions in the log.
 
 use std::fmt;
 
-/// A place in the log: the segment's number and the offset in it. Positions only grow, over
-/// restarts and recycling too, because a segment's number is never used twice.
+/// A position in the log: a segment number and an offset in that segment. Positions only increase,
+/// even across restarts and recycling, because segment numbers are never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 
@@ -12,12 +12,12 @@ impl Position {
         Position(u64::from(segment) << 32 | u64::from(offset))
     }
 
-    /// The number of the segment; the first is 1.
+    /// Returns the segment number. The first segment is number 1.
     pub(crate) fn segment(self) -> u32 {
         (self.0 >> 32) as u32
     }
 
-    /// Bytes from the start of the segment.
+    /// Returns the offset in the segment, in bytes.
     pub(crate) fn offset(self) -> u32 {
         self.0 as u32
     }

@@ -1,4 +1,4 @@
-//! Old entries, read beside the writer.
+//! Reads log entries concurrently with the writer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::codec::next_record;
 use crate::index::{Index, Run};
 use crate::segment::Segment;
 
-/// The reading half of the log: cheap to clone, usable from any thread while the writer works.
-/// It sees what was appended, durable or not.
+/// A reader of the log. It is cheap to clone and can be used from any thread while the writer runs.
+/// It sees all appended entries, whether or not they are durable.
 #[derive(Clone)]
 pub struct WalReader {
     log_id: u64,
@@ -22,13 +22,13 @@ pub struct WalReader {
 /// The extent of a group's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// The entry the log begins behind.
+    /// The last truncated entry. The log starts after it.
     pub truncated: EntryId,
-    /// The last entry appended; `truncated` when the log is empty.
+    /// The last entry appended, or `truncated` if the log is empty.
     pub last: EntryId,
-    /// The last index known durable here.
+    /// The last index known to be durable in this log.
     pub durable: LogIndex,
-    /// Bytes of log that hold the entries, about.
+    /// Approximate size of the entries in the log, in bytes.
     pub bytes: u64,
 }
 
@@ -37,11 +37,12 @@ impl WalReader {
         WalReader { log_id, index }
     }
 
-    /// Entries `from..=upto`, cut after `bytes_max` of [`Entry::size`] but never empty.
+    /// Returns the entries `from..=upto`, limited to a total [`Entry::size`] of `bytes_max`. At
+    /// least one entry is returned.
     ///
     /// # Errors
-    /// `Truncated` when `from` is cut off, `BeyondEnd` when it is not there yet; `Corrupt` when
-    /// what the file holds is not what was written.
+    /// Returns `Truncated` if `from` has been truncated, `BeyondEnd` if it has not been written
+    /// yet, and `Corrupt` if the file's contents differ from what was written.
     pub fn entries(
         &self,
         group: GroupId,
@@ -69,44 +70,46 @@ impl WalReader {
         Ok(entries)
     }
 
-    /// The extent of a group's log; `None` for a group that is not in the log.
+    /// Returns the extent of a group's log, or `None` if the group is not in the log.
     pub fn extent(&self, group: GroupId) -> Option<Extent> {
         let index = self.index.lock();
         let log = index.groups.get(&group)?;
         Some(log.extent(index.durable))
     }
 
-    /// The last entry that was cut off a group's log; `None` for a group that is not in the log.
+    /// Returns a group's last truncated entry, or `None` if the group is not in the log.
     pub fn truncated(&self, group: GroupId) -> Option<EntryId> {
         Some(self.index.lock().groups.get(&group)?.state.truncated)
     }
 
-    /// The last index of a group that is durable here; `None` for a group that is not in the
-    /// log. Nothing beyond may be applied (invariant 6).
+    /// Returns a group's last durable index, or `None` if the group is not in the log. Later
+    /// entries must not be applied (invariant 6).
     pub fn durable_index(&self, group: GroupId) -> Option<LogIndex> {
         let index = self.index.lock();
         let log = index.groups.get(&group)?;
         Some(log.durable_index(index.durable))
     }
 
-    /// The term of an index from the truncation point to the last entry, both included.
+    /// Returns the term of an index between the truncation point and the last entry, inclusive.
     pub fn term(&self, group: GroupId, index: LogIndex) -> Option<Term> {
         self.index.lock().groups.get(&group)?.term(index)
     }
 
-    /// The snapshot that a group is installing as far as the log knows, durably or not.
+    /// Returns the snapshot that a group is installing according to the log, whether or not that
+    /// record is durable.
     pub fn installing(&self, group: GroupId) -> Option<EntryId> {
         let index = self.index.lock();
         let installing = &index.groups.get(&group)?.state.installing;
         installing.as_ref().map(|(snapshot, _)| *snapshot)
     }
 
-    /// Groups that are in the log, ascending.
+    /// Returns the groups in the log, in ascending order.
     pub fn groups(&self) -> Vec<GroupId> {
         self.index.lock().groups.keys().copied().collect()
     }
 
-    /// The records to read, each with its segment held, so that it is not recycled meanwhile.
+    /// Returns the records to read. Each comes with a reference to its segment, which prevents
+    /// recycling during the read.
     fn locate(
         &self,
         group: GroupId,
@@ -135,7 +138,8 @@ impl WalReader {
             }
             if let Some(used) = index.segments.get(&run.at.segment()) {
                 pieces.push((used.segment.clone(), *run));
-                // Of the first record only a part may be wanted, so it counts for nothing.
+                // Only part of the first record may be needed, so it does not count towards the
+                // limit.
                 let whole = run.span.first >= from;
                 bytes += if whole { u64::from(run.len) } else { 0 };
             }
@@ -179,7 +183,7 @@ pub(crate) fn read_record(
         .read_exact_at(&mut bytes, u64::from(run.at.offset()))
         .map_err(|e| ReadError::Io(Arc::new(e)))?;
     let found = next_record(log_id, &bytes, 0)
-        .ok_or_else(|| corrupt("the checksum of a record does not hold"))?;
+        .ok_or_else(|| corrupt("the checksum of a record does not match"))?;
     let (owner, entries) = found
         .entries()
         .ok_or_else(|| corrupt("a record of entries holds something else"))?;

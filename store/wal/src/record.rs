@@ -1,84 +1,86 @@
-//! What callers write: records of many groups, batched.
+//! The records that callers write, and batches of records from many groups.
 
 use bytes::Bytes;
 use tinykv_raft::{Entry, EntryId, GroupId, HardState};
 
-/// One durable fact about one group. Records of a group take effect in the order they were
-/// written; a record of a group that was not born (or is dead) is a bug of the caller.
+/// A durable change to one group. A group's records take effect in the order in which they were
+/// written. Writing a record for a group that does not exist is a bug in the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// New entries: everything of the group from `entries[0]` on is replaced by them. They are
-    /// consecutive, and the first follows what the log holds or replaces part of it.
+    /// New consecutive entries, which replace the group's log from `entries[0]` onwards. The first
+    /// entry must directly follow the existing log or overwrite part of it.
     Entries {
-        /// Whose log.
+        /// The group whose log is written.
         group: GroupId,
-        /// Never empty; consecutive indexes, terms that do not fall.
+        /// At least one entry, with consecutive indexes and non-decreasing terms.
         entries: Vec<Entry>,
     },
-    /// The group's hard state from now on.
+    /// The group's new hard state.
     HardState {
-        /// Whose hard state.
+        /// The group whose hard state changes.
         group: GroupId,
         /// Term, vote and commit index.
         hard_state: HardState,
     },
-    /// The log up to and including `upto` is not needed any more. Never beyond the applied
-    /// index that the LSM has *flushed* (invariant 3). Where the log does not hold `upto`, or
-    /// another entry at its index, the whole log goes and begins anew behind `upto`.
+    /// Truncates the log up to and including `upto`, which must not exceed the applied index that
+    /// the LSM tree has *flushed* (invariant 3). If the log has no entry at that index, or a
+    /// different one, the whole log is discarded and restarts after `upto`.
     Truncated {
-        /// Whose log.
+        /// The group whose log is truncated.
         group: GroupId,
-        /// The last entry cut off.
+        /// The last entry to remove.
         upto: EntryId,
     },
-    /// The group exists from now on (bootstrap, split child, created by a message). Whatever an
-    /// earlier life of the id left is gone; its tombstone stays until forgotten.
+    /// Creates the group, at bootstrap, as the child of a split, or in response to a message. Any
+    /// earlier state under the same id is discarded, but its tombstone remains until it is
+    /// forgotten.
     Birth {
-        /// Who is born.
+        /// The new group.
         group: GroupId,
-        /// What the owner wants to find again: opaque here, a few hundred bytes.
+        /// Opaque data of a few hundred bytes, returned to the owner on recovery.
         birth: Bytes,
-        /// The first hard state.
+        /// The initial hard state.
         hard_state: HardState,
-        /// What the state at birth stands for: the log begins behind it.
+        /// The entry that the initial state corresponds to. The log starts after it.
         truncated: EntryId,
     },
-    /// A snapshot is about to replace the group's data; from here on the log begins behind it,
-    /// by the rule of `Truncated`. A crash before `Installed` redoes the installation
-    /// (invariant 5).
+    /// Marks the start of a snapshot installation that replaces the group's data. The log is
+    /// truncated up to the snapshot, as with `Truncated`. After a crash that precedes `Installed`,
+    /// the installation is repeated (invariant 5).
     Installing {
-        /// Whose data.
+        /// The group whose data is replaced.
         group: GroupId,
         /// The last entry the snapshot contains.
         snapshot: EntryId,
-        /// All that is needed to do it again (opaque here).
+        /// Opaque data that the owner needs to repeat the installation.
         payload: Bytes,
     },
-    /// The snapshot of the last `Installing` is in the LSM, durably.
+    /// Records that the snapshot of the last `Installing` is durable in the LSM tree.
     Installed {
-        /// Whose data.
+        /// The group whose data was replaced.
         group: GroupId,
         /// The last entry the snapshot contains.
         snapshot: EntryId,
-        /// What the owner wants to find again (opaque here).
+        /// Opaque data, returned to the owner on recovery.
         payload: Bytes,
     },
-    /// The group is dead: its log, states and installations are gone. Only this remains.
+    /// Destroys the group, discarding its log, states and installations. Only the tombstone
+    /// remains.
     Tombstone {
-        /// Who died.
+        /// The destroyed group.
         group: GroupId,
-        /// What the owner must remember of it (opaque here).
+        /// Opaque data that the owner must retain about the group.
         payload: Bytes,
     },
-    /// Nobody asks for that tombstone any more.
+    /// Removes a tombstone that is not needed any more.
     ForgetTombstone {
-        /// Whose tombstone.
+        /// The group whose tombstone is removed.
         group: GroupId,
     },
 }
 
 impl Record {
-    /// The group it is about.
+    /// Returns the group that the record belongs to.
     pub fn group(&self) -> GroupId {
         match self {
             Record::Entries { group, .. }
@@ -93,12 +95,13 @@ impl Record {
     }
 }
 
-/// Records written together, of any number of groups. A batch whose encoding fits one segment is
-/// atomic: after a crash all of it is there or nothing. A larger one is cut between records (and
-/// between entries), in order.
+/// Records of any number of groups that are written together.
+///
+/// A batch whose encoding fits in one segment is atomic: a crash preserves all of it or none. A
+/// larger batch is split between records (and between entries) and written in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// In the order they take effect.
+    /// The records, in the order in which they take effect.
     pub records: Vec<Record>,
 }
 
@@ -108,13 +111,14 @@ impl Batch {
         self.records.push(record);
     }
 
-    /// Adds all of another batch, so that one write and one sync serve both.
+    /// Appends the records of another batch, so that both share one write and one sync.
     pub fn extend(&mut self, other: Batch) {
         self.records.extend(other.records);
     }
 
-    /// Takes out the records that cut logs. They may be written ahead of all others, since they name
-    /// entries that are applied and flushed; and they may be what frees the space that others wait for.
+    /// Removes and returns the `Truncated` records. They may be written before all others, because
+    /// they refer to entries that are applied and flushed. They may also free the space that the
+    /// other records need.
     pub fn take_cuts(&mut self) -> Batch {
         let is_cut = |record: &Record| matches!(record, Record::Truncated { .. });
         let records = std::mem::take(&mut self.records);
@@ -123,12 +127,13 @@ impl Batch {
         Batch { records: cuts }
     }
 
-    /// Whether there is nothing to write.
+    /// Returns whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// Bytes it counts for in queues: payloads and a fixed overhead a record.
+    /// Returns the batch's size for queue limits, in bytes: its payloads plus a fixed overhead per
+    /// record.
     pub fn size(&self) -> usize {
         const OVERHEAD: usize = 32;
         self.records

@@ -1,9 +1,9 @@
-//! Opening: from a directory to a log one can write to.
+//! Opens a log directory and recovers a writable log from it.
 //!
-//! A recovered log is never continued in the segment it ended in: the writer begins a new one,
-//! whose first frame says where the log that counts ended. So what was torn off can never come
-//! back, and no frame is written where bytes of unknown fate stand. The first frame also records
-//! which groups are damaged; it is synced before anybody is told anything.
+//! A recovered log never continues in its last segment. The writer starts a new segment, whose
+//! first frame records where the valid log ended. A discarded torn tail can therefore never
+//! reappear, and no frame overwrites bytes whose durability is unknown. The first frame also
+//! records which groups are damaged, and is synced before recovery returns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +38,8 @@ pub(crate) fn open(
     create(env, dir, options)
 }
 
-/// The identity comes last: until it is there, the directory is no log.
+/// Creates a new log. The identity file is written last, and the directory is not a log until it
+/// exists.
 fn create(
     env: Arc<dyn Env>,
     dir: &Path,
@@ -47,7 +48,7 @@ fn create(
     let log_id = env.random_u64();
     let pool = Pool::new(env.clone(), dir, options.segment_bytes, &[]);
     let mut wal = Wal::new(env.clone(), dir, options, log_id, pool);
-    // No error is final here: nothing was promised of a log that is not one yet.
+    // No error is fatal here, because the log does not exist yet and has acknowledged nothing.
     wal.begin(1, Vec::new()).map_err(|error| match error {
         WalError::Failed(error) => WalError::Io(error),
         other => other,
@@ -76,7 +77,7 @@ fn open_existing(
         chain.damage.push(Damage {
             path: segment::marker_path(dir),
             offset: 0,
-            what: "an fsync failed in an earlier life",
+            what: "an fsync failed before the last restart",
         });
     }
     let pool = Pool::new(env.clone(), dir, options.segment_bytes, &listing.files);
@@ -84,8 +85,8 @@ fn open_existing(
     let mut index = replay(log_id, &scan, &chain)?;
     mark_damaged(&mut index, &mut chain, dir);
     sync_tail(&mut wal, &index, &chain)?;
-    // Each frame tells how many files there are: what a killed process created must not go with
-    // the power after that (D2).
+    // Each frame records the number of files, so a file created by a killed process must be durable
+    // before the next frame is written (D2).
     env.sync_dir(dir).map_err(|e| wal.sync_error(e))?;
     let damaged = newly_recorded(&index, &chain);
     let recovered_groups = index.recovered_groups();
@@ -125,7 +126,7 @@ fn open_existing(
     Ok((wal, recovered))
 }
 
-/// Enters every record of the chain into new books.
+/// Builds a new index from all records in the chain.
 fn replay(log_id: u64, scan: &Scan, chain: &Chain) -> Result<Index, WalError> {
     let mut index = Index::default();
     let mut by_segment: BTreeMap<u32, Vec<&FrameHeader>> = BTreeMap::new();
@@ -153,7 +154,7 @@ fn replay(log_id: u64, scan: &Scan, chain: &Chain) -> Result<Index, WalError> {
             replay_frame(log_id, &mut index, &contents, frame).ok_or_else(|| {
                 WalError::Unusable {
                     path: segment.file.path().to_owned(),
-                    what: "a valid frame holds what this version cannot read",
+                    what: "a valid frame holds a record that this version cannot read",
                 }
             })?;
         }
@@ -169,7 +170,7 @@ fn replay_frame(
     contents: &[u8],
     frame: &FrameHeader,
 ) -> Option<()> {
-    // It was verified in the scan; the file may have changed under us all the same.
+    // Verify the frame again, because the file may have changed since the scan.
     FrameHeader::open(log_id, contents, frame.position.offset()).ok()?;
     let start = (frame.position.offset() + FRAME_HEADER) as usize;
     let payload = contents.get(start..start + frame.payload_len as usize)?;
@@ -184,7 +185,8 @@ fn replay_frame(
     Some(())
 }
 
-/// Damage may have hit any group: nobody knows what stood in a frame that cannot be read.
+/// Marks all groups as damaged if any damage was found, because an unreadable frame may have held
+/// records of any group.
 fn mark_damaged(index: &mut Index, chain: &mut Chain, dir: &Path) {
     for group in index.check() {
         let known = index
@@ -206,9 +208,9 @@ fn mark_damaged(index: &mut Index, chain: &mut Chain, dir: &Path) {
     }
 }
 
-/// What was read may have come from a cache that a killed process left unsynced. It is written once
-/// more before the sync: a sync of that process that found no space left pages that are clean in the
-/// cache and not on the disk.
+/// Rewrites and syncs the frames after the watermark, which a killed process may have left only in
+/// the page cache. The rewrite is needed because a sync that ran out of space leaves pages that are
+/// marked clean but are not on disk.
 fn sync_tail(wal: &mut Wal, index: &Index, chain: &Chain) -> Result<(), WalError> {
     for (number, used) in index.segments.range(chain.watermark.segment()..) {
         let file = &used.segment.file;
@@ -228,12 +230,12 @@ fn sync_tail(wal: &mut Wal, index: &Index, chain: &Chain) -> Result<(), WalError
     Ok(())
 }
 
-/// What this start has to put on record when it has found damage: all tombstones, and the states of all
-/// damaged groups. A group that lost its birth has a place of its own in the log again by that.
+/// Returns the records to write if this recovery found damage: all tombstones, and the states of
+/// all damaged groups. This also gives a group that lost its birth record a state record again.
 ///
-/// After a failed sync what was read may stand in the cache alone, which calls it written: a tombstone
-/// that went with the power would let its dead peer serve again. Where its group lives again, the tombstone
-/// kills nobody.
+/// Tombstones are rewritten because, after a failed sync, they may exist only in the page cache,
+/// marked clean. Losing one in a power failure would let its destroyed peer serve again. If the
+/// group has been created again, the tombstone is written as a copy, which does not destroy it.
 fn newly_recorded(index: &Index, chain: &Chain) -> Vec<Stored> {
     if chain.damage.is_empty() {
         return Vec::new();

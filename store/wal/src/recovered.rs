@@ -1,4 +1,4 @@
-//! What a restart finds.
+//! The state recovered from the log at startup.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,49 +11,50 @@ use crate::Position;
 /// The state of the log after opening. All of it is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// Every group that was born and has not died.
+    /// All groups that were created and not destroyed.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// Payloads of the tombstones that nobody has forgotten.
+    /// The payloads of the tombstones that have not been forgotten.
     pub tombstones: BTreeMap<GroupId, Bytes>,
-    /// Damage below a watermark found at this start (D6). The groups that existed then carry
-    /// [`RecoveredGroup::damaged`], at this start and all later ones.
+    /// Damage below the watermark found at this startup (D6). The groups that existed have
+    /// [`RecoveredGroup::damaged`] set, at this and every later startup.
     pub damaged: Vec<Damage>,
     /// The end of the recovered log; everything before it is durable.
     pub durable: Position,
-    /// Frames thrown away behind a torn end: they were never promised to anybody.
+    /// The number of frames discarded after a torn tail. They were never acknowledged as durable.
     pub torn_frames: u64,
 }
 
-/// One group as the log knows it.
+/// A group's state as recovered from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredGroup {
-    /// As given by [`crate::Record::Birth`].
+    /// The payload of the group's [`crate::Record::Birth`].
     pub birth: Bytes,
     /// The last hard state written.
     pub hard_state: HardState,
-    /// The entry the log begins behind.
+    /// The last truncated entry. The log starts after it.
     pub truncated: EntryId,
-    /// The runs of one term behind `truncated`, ascending; empty when the log is. With
-    /// `truncated` and `last` they answer the term of every index.
+    /// The start of each term after `truncated`, in ascending order; empty if the log is empty.
+    /// Together with `truncated` and `last`, this determines the term of every index.
     pub terms: Vec<TermStart>,
-    /// The last entry; `truncated` when the log is empty.
+    /// The last entry, or `truncated` if the log is empty.
     pub last: EntryId,
-    /// An installation that began and is not known to have ended: do it again.
+    /// A snapshot installation that started and is not known to have finished. The caller must
+    /// repeat it.
     pub installing: Option<(EntryId, Bytes)>,
-    /// The last installation that ended.
+    /// The last snapshot installation that finished.
     pub installed: Option<(EntryId, Bytes)>,
-    /// Acknowledged data of this peer may be lost: it never votes again under its id and is to
-    /// be replaced (D6).
+    /// Whether this peer may have lost acknowledged data. If so, it never votes again under its id
+    /// and must be replaced (D6).
     pub damaged: bool,
 }
 
-/// A stretch of acknowledged log that cannot be read.
+/// An acknowledged part of the log that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The file, where it is known; otherwise the log's directory.
+    /// The damaged file if it is known, otherwise the log's directory.
     pub path: PathBuf,
-    /// Bytes from the start of that file.
+    /// The offset in that file, in bytes.
     pub offset: u64,
-    /// What is wrong, as a clause.
+    /// A description of the damage, as a clause.
     pub what: &'static str,
 }

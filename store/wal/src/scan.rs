@@ -1,14 +1,16 @@
-//! Which frames of a directory are the log: the torn tail told from damage (D5, D6).
+//! Determines which frames in a directory form the log, and distinguishes a torn tail from damage
+//! (D5, D6).
 //!
-//! Every file is read to its end, past bad frames, because the watermark that convicts a missing
-//! frame lies behind it. Then:
+//! Every file is read to its end, past any bad frames, because the watermark that proves a missing
+//! frame was durable is stored after that frame. Then these rules apply:
 //!
-//! 1. Segments below the highest `oldest` any frame names are dead.
-//! 2. A frame between another's `continues` and that frame itself was cut off by a recovery.
-//! 3. What is left must be numbered without gaps from the start of the oldest segment. At the
-//!    first gap the watermark decides, the highest `durable_upto` of all frames: a gap at or above
-//!    it is a torn tail, and the log ends there. A gap below it is damage of acknowledged data;
-//!    the frames behind it still count.
+//! 1. Segments below the highest `oldest` of any frame are dead.
+//! 2. A frame that is located between another frame and that frame's `continues` was discarded by a
+//!    recovery.
+//! 3. The remaining frames must be numbered without gaps from the start of the oldest segment. The
+//!    first gap is compared with the watermark, the highest `durable_upto` of all frames. A gap at
+//!    or above the watermark is a torn tail, and the log ends there. A gap below it is damage to
+//!    acknowledged data, and the frames after it remain valid.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,42 +21,42 @@ use tinykv_mutants::{Mutant, planted};
 use crate::frame::{FORMAT_VERSION, FRAME_ALIGN, FrameHeader, NoFrame};
 use crate::{Damage, Position, WalError};
 
-/// A segment file and the segment it plays.
+/// A segment file and the segment that it currently holds.
 #[derive(Debug)]
 pub(crate) struct Scanned {
     pub(crate) path: PathBuf,
     pub(crate) file: FileHandle,
-    /// Bytes of the file.
+    /// Size of the file, in bytes.
     pub(crate) len: u32,
-    /// The segment of its newest frame; 0 when it holds none.
+    /// The segment number of the file's newest frame, or 0 if it has no frames.
     pub(crate) segment: u32,
 }
 
-/// Everything found, before anything is decided.
+/// All files and frames found, before deciding which frames belong to the log.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// All segment files.
     pub(crate) files: Vec<Scanned>,
-    /// Every valid frame in the order of the log, whatever became of it.
+    /// All valid frames in log order, including dead and discarded ones.
     frames: BTreeMap<Position, FrameHeader>,
 }
 
-/// The log.
+/// The frames that form the log, and the results of checking them.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    /// The frames that count, in order.
+    /// The log's frames, in order.
     pub(crate) frames: Vec<FrameHeader>,
-    /// Where the log ends.
+    /// The end of the log.
     pub(crate) end: Position,
     /// The oldest segment in use.
     pub(crate) oldest: u32,
-    /// Acknowledged data that is gone and that no earlier start has recorded.
+    /// Losses of acknowledged data that no earlier recovery has recorded.
     pub(crate) damage: Vec<Damage>,
-    /// Valid frames thrown away behind the end.
+    /// The number of valid frames discarded after the end of the log.
     pub(crate) torn: u64,
-    /// Everything before this is known to have been fsynced in an earlier life.
+    /// Everything before this position is known to have been fsynced by an earlier process.
     pub(crate) watermark: Position,
-    /// Damage below this is on record.
+    /// Damage before this position has already been recorded.
     pub(crate) damage_known: Position,
     /// The highest segment number ever seen.
     pub(crate) segment_max: u32,
@@ -79,7 +81,7 @@ impl Scan {
                 len: contents.len() as u32,
                 segment: segment.unwrap_or(0),
             });
-            // Older ones are what earlier lives of the file left.
+            // Frames of older segments are left over from earlier uses of the file.
             let of_segment = |frame: &FrameHeader| Some(frame.position.segment()) == segment;
             for frame in frames.into_iter().filter(of_segment) {
                 scan.frames.insert(frame.position, frame);
@@ -88,7 +90,7 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Decides which frames are the log. `None`: there is not one frame.
+    /// Determines which frames form the log. Returns `None` if there are no frames.
     pub(crate) fn chain(&self, dir: &Path) -> Option<Chain> {
         let all = || self.frames.values();
         let mut chain = Chain {
@@ -133,7 +135,7 @@ impl Scan {
         Some(chain)
     }
 
-    /// The frames from `oldest` on that no recovery has cut off, in order.
+    /// Returns the frames in segment `oldest` and later that no recovery has discarded, in order.
     fn without_cut_off(&self, oldest: u32) -> Vec<FrameHeader> {
         let mut frames = Vec::new();
         let mut limit = Position(u64::MAX);
@@ -162,7 +164,7 @@ impl Scan {
     }
 }
 
-/// A whole segment file in memory.
+/// Reads a whole segment file into memory.
 pub(crate) fn contents(file: &FileHandle) -> Result<Vec<u8>, WalError> {
     const LEN_MAX: u64 = 1 << 30;
     let len = file.len()?;
@@ -177,7 +179,7 @@ pub(crate) fn contents(file: &FileHandle) -> Result<Vec<u8>, WalError> {
     Ok(contents)
 }
 
-/// All frames of one file, of whatever life.
+/// Returns all valid frames in a file, including those from its earlier uses.
 pub(crate) fn frames_of(
     log_id: u64,
     contents: &[u8],

@@ -1,7 +1,7 @@
-//! The files of the log: how they are named, made, kept ready and used again.
+//! Naming, creation, preallocation and reuse of the log's files.
 //!
-//! A segment file is filled with zeros once and never changes its size, so that an `fdatasync`
-//! has no metadata to commit. When its segment is dead it waits, as it is, for its next life.
+//! A segment file is zero-filled once and never changes size, so that `fdatasync` has no metadata
+//! to commit. When its segment is dead, the file is kept unchanged for reuse.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,31 +13,33 @@ use tinykv_mutants::{Mutant, planted};
 use crate::WalError;
 use crate::frame::{FORMAT_VERSION, checksum, looks_like_frame};
 
-/// A file in the role of one segment.
+/// A segment and the file that holds it.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    /// Never used twice; the first is 1.
+    /// The segment number. Numbers start at 1 and are never reused.
     pub(crate) number: u32,
-    /// The file that plays it.
+    /// The file that holds the segment.
     pub(crate) file: FileHandle,
-    /// Bytes of the file.
+    /// Size of the file, in bytes.
     pub(crate) len: u32,
 }
 
-/// A file that plays no segment.
+/// A file that currently holds no segment.
 #[derive(Debug)]
 pub(crate) struct Spare {
     pub(crate) file: FileHandle,
-    /// Bytes from the start known to be allocated; ready when this is the size of a segment.
+    /// The number of leading bytes known to be allocated. The file is ready when this equals the
+    /// segment size.
     pub(crate) filled: u32,
 }
 
 impl Spare {
-    /// Fills the next so many bytes with zeros.
+    /// Fills the next `bytes` bytes with zeros and syncs them.
     fn fill(&mut self, bytes: u32, segment_bytes: u32) -> io::Result<()> {
         if self.filled == 0 {
-            // Also a new file: one that grows as it is filled gets as much again reserved beyond
-            // its end by xfs, and keeps that when the power fails.
+            // Set the length of new files too. For a file that grows as it is filled, xfs
+            // preallocates the same amount again beyond its end, and keeps that space after a power
+            // failure.
             self.file.set_len(u64::from(segment_bytes))?;
         }
         let end = (self.filled + bytes).min(segment_bytes);
@@ -49,7 +51,7 @@ impl Spare {
     }
 }
 
-/// A file that is made ready for the log while the log goes on ([`crate::Wal::begin_spare`]).
+/// A spare file that is filled while the log keeps accepting writes ([`crate::Wal::begin_spare`]).
 #[derive(Debug)]
 pub struct SpareFile {
     pub(crate) spare: Spare,
@@ -57,12 +59,14 @@ pub struct SpareFile {
 }
 
 impl SpareFile {
-    /// Fills it with zeros, durably. After an error the next one who fills it goes on where this ended.
+    /// Fills the file with zeros and syncs it. After an error, the next attempt resumes where this
+    /// one stopped.
     pub fn fill(&mut self) -> io::Result<()> {
         self.fill_by(FILL_BYTES)
     }
 
-    /// The same in short steps. More syncs of the log meet one, and each waits less.
+    /// Fills the file in smaller steps. More syncs of the log are delayed, but each for a shorter
+    /// time.
     pub fn fill_gently(&mut self) -> io::Result<()> {
         self.fill_by(GENTLE_FILL_BYTES)
     }
@@ -75,26 +79,26 @@ impl SpareFile {
     }
 }
 
-/// All files of the directory that play no segment, and the making of new ones.
+/// The pool of spare files. It creates new files when needed.
 #[derive(Debug)]
 pub(crate) struct Pool {
     env: Arc<dyn Env>,
     dir: PathBuf,
     segment_bytes: u32,
-    /// Files in the directory, in whatever role.
+    /// The number of segment files in the directory, in use or spare.
     files: u32,
     /// The highest number in a file's name.
     name_max: u32,
-    /// Ready ones last.
+    /// The spare files, with the ready ones last.
     spare: Vec<Spare>,
-    /// A file whose name is not known durable: it counts for nothing yet, because frames tell how
-    /// many files there are.
+    /// A new file whose directory entry is not known to be durable. It is not counted yet, because
+    /// frames record the number of files.
     created: Option<FileHandle>,
 }
 
-/// Bytes that are filled (and synced) in one step.
+/// Bytes filled and synced in one step.
 const FILL_BYTES: u32 = 4 << 20;
-/// The same for [`SpareFile::fill_gently`].
+/// Bytes filled and synced in one step of [`SpareFile::fill_gently`].
 const GENTLE_FILL_BYTES: u32 = 1 << 20;
 const IDENTITY: &str = "FORMAT";
 const IDENTITY_NEW: &str = "FORMAT.new";
@@ -102,8 +106,8 @@ const MARKER: &str = "FSYNC_FAILED";
 const SUFFIX: &str = ".wal";
 
 impl Pool {
-    /// A pool of a directory that holds these segment files; those that play no segment are
-    /// given to it later.
+    /// Creates an empty pool for a directory that contains `files`. The caller adds the spare ones
+    /// later.
     pub(crate) fn new(
         env: Arc<dyn Env>,
         dir: &Path,
@@ -121,29 +125,29 @@ impl Pool {
         }
     }
 
-    /// Files in the directory, in whatever role.
+    /// Returns the number of segment files in the directory, in use or spare.
     pub(crate) fn files(&self) -> u32 {
         self.files
     }
 
-    /// Spare files that can be used at once.
+    /// Returns the number of spare files that are ready for use.
     pub(crate) fn ready(&self) -> usize {
         let ready = |spare: &&Spare| spare.filled == self.segment_bytes;
         self.spare.iter().filter(ready).count()
     }
 
-    /// Spare files, ready or not.
+    /// Returns the number of spare files, ready or not.
     pub(crate) fn spare(&self) -> usize {
         self.spare.len()
     }
 
-    /// Takes a file that plays no segment any more.
+    /// Adds an unused file to the pool.
     pub(crate) fn give(&mut self, file: FileHandle, filled: u32) {
         self.spare.push(Spare { file, filled });
         self.spare.sort_by_key(|spare| spare.filled);
     }
 
-    /// A ready file in the role of segment `number`.
+    /// Takes a ready file from the pool and assigns it to segment `number`.
     pub(crate) fn take(&mut self, number: u32) -> Arc<Segment> {
         let spare = self.spare.pop().expect("the caller made sure of a spare");
         assert_eq!(
@@ -157,8 +161,8 @@ impl Pool {
         })
     }
 
-    /// Takes one step towards one more ready file; creates one if all are ready. After an error, whatever it
-    /// is, the step is taken again from its start: the file holds nothing but zeros.
+    /// Fills one step of an unready file, creating a file if all are ready. After any error the
+    /// step can be repeated from its start, because it writes only zeros.
     pub(crate) fn prepare(&mut self) -> io::Result<()> {
         let at = self.unready()?;
         let filled = self.spare[at].fill(FILL_BYTES, self.segment_bytes);
@@ -166,7 +170,8 @@ impl Pool {
         filled
     }
 
-    /// Takes a file out that is not ready, to be filled elsewhere and given back; creates one if all are.
+    /// Removes an unready file from the pool, for the caller to fill and return. Creates a file if
+    /// all are ready.
     pub(crate) fn take_unready(&mut self) -> io::Result<Spare> {
         let at = self.unready()?;
         Ok(self.spare.remove(at))
@@ -202,18 +207,18 @@ impl Pool {
     }
 }
 
-/// What stands in a log's directory.
+/// The contents of a log directory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    /// Segment files by their numbers, ascending.
+    /// The segment files and the numbers in their names, in ascending order.
     pub(crate) files: Vec<(u32, PathBuf)>,
-    /// Whether the identity file is there.
+    /// Whether the identity file exists.
     pub(crate) has_identity: bool,
-    /// Whether an earlier life left the marker of a failed fsync (D4).
+    /// Whether an earlier process left the marker of a failed fsync (D4).
     pub(crate) has_marker: bool,
 }
 
-/// Looks through the directory. Names that are not the log's are left alone.
+/// Lists the log's files in the directory, ignoring unrelated names.
 pub(crate) fn list(env: &dyn Env, dir: &Path) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for entry in env.list_dir(dir)? {
@@ -232,7 +237,7 @@ pub(crate) fn list(env: &dyn Env, dir: &Path) -> io::Result<Listing> {
     Ok(listing)
 }
 
-/// Writes the log's identity: from here on the directory is a log.
+/// Writes the identity file, which makes the directory a log.
 pub(crate) fn write_identity(env: &dyn Env, dir: &Path, log_id: u64) -> io::Result<()> {
     let new = dir.join(IDENTITY_NEW);
     if env.exists(&new)? {
@@ -265,10 +270,10 @@ pub(crate) fn read_identity(env: &dyn Env, dir: &Path) -> Result<u64, WalError> 
     }
     let (body, crc) = bytes.split_at(LEN - 4);
     if checksum(0, body).to_le_bytes() != *crc {
-        return Err(unusable("its checksum does not hold"));
+        return Err(unusable("its checksum does not match"));
     }
     if !body.starts_with(b"tinykv log") {
-        return Err(unusable("it belongs to something else"));
+        return Err(unusable("it is not from a TinyKV log"));
     }
     let version = u16::from_le_bytes([body[10], body[11]]);
     if version > FORMAT_VERSION {
@@ -282,15 +287,15 @@ pub(crate) fn read_identity(env: &dyn Env, dir: &Path) -> Result<u64, WalError> 
     Ok(u64::from_le_bytes(id))
 }
 
-/// Removes what a creation that crashed left behind. Refuses when it looks like a log that has
-/// lost its identity.
+/// Removes the files left by a crash while the log was being created. Fails if the directory looks
+/// like a log that has lost its identity file.
 pub(crate) fn remove_debris(env: &dyn Env, dir: &Path, listing: &Listing) -> Result<(), WalError> {
     const PROBE: u32 = 4096;
     for (_, path) in &listing.files {
         let file = env.open(path)?;
         let len = file.len()?;
         let mut bytes = [0; 8];
-        // A creation writes nothing but one frame at the start of a file.
+        // Creating a log writes only one frame, at the start of a file.
         for offset in (u64::from(PROBE)..len).step_by(PROBE as usize) {
             if file.read_at(&mut bytes, offset)? == bytes.len() && looks_like_frame(&bytes) {
                 return Err(WalError::Unusable {
@@ -309,11 +314,12 @@ pub(crate) fn remove_debris(env: &dyn Env, dir: &Path, listing: &Listing) -> Res
     Ok(())
 }
 
-/// Leaves a mark that an fsync failed here, as well as that works now (D4).
+/// Makes a best-effort attempt to create the marker of a failed fsync (D4).
 pub(crate) fn leave_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
     let path = dir.join(MARKER);
     if !env.exists(&path)? {
-        // Only the name counts, and a link takes neither descriptor nor space.
+        // Only the name matters, so fall back to a hard link, which needs neither a descriptor nor
+        // space.
         env.create(&path)
             .and_then(|file| file.sync_data())
             .or_else(|_| match env.exists(&path)? {
@@ -324,13 +330,13 @@ pub(crate) fn leave_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
     env.sync_dir(dir)
 }
 
-/// Removes the mark, once every group it concerns is known damaged.
+/// Removes the marker, once all affected groups are recorded as damaged.
 pub(crate) fn remove_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
     env.remove_file(&dir.join(MARKER))?;
     env.sync_dir(dir)
 }
 
-/// The path of the marker, for messages.
+/// Returns the path of the marker, for error messages.
 pub(crate) fn marker_path(dir: &Path) -> PathBuf {
     dir.join(MARKER)
 }

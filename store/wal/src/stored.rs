@@ -1,5 +1,5 @@
-//! Records as the log's own books see them: what callers wrote, and what the log adds itself to
-//! carry living facts out of a segment that is to be recycled.
+//! The internal form of records. It covers the records that callers write, and those that the log
+//! adds to copy live state out of a segment before recycling it.
 
 use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId, HardState, LogIndex, Term};
@@ -9,13 +9,13 @@ use tinykv_raft::{EntryId, GroupId, HardState, LogIndex, Term};
 pub(crate) struct Span {
     /// The first index.
     pub(crate) first: LogIndex,
-    /// The last index, included.
+    /// The last index, inclusive.
     pub(crate) last: LogIndex,
-    /// Their term.
+    /// The term of the entries.
     pub(crate) term: Term,
 }
 
-/// All that is known of a group besides its entries.
+/// A group's state, apart from its entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupState {
     pub(crate) birth: Bytes,
@@ -26,14 +26,15 @@ pub(crate) struct GroupState {
     pub(crate) damaged: bool,
 }
 
-/// A record without the payloads of entries. The variants with the names of [`crate::Record`]
-/// mean the same.
+/// A record without entry payloads. Variants have the same meaning as those of the same name in
+/// [`crate::Record`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
     Entries {
         group: GroupId,
         spans: Vec<Span>,
-        /// The log copied them out of an old segment: they take their old place and cut nothing.
+        /// Whether the entries were copied from an old segment. Copies replace the originals
+        /// without truncating later entries.
         carried: bool,
     },
     HardState {
@@ -43,8 +44,8 @@ pub(crate) enum Stored {
     Truncated {
         group: GroupId,
         upto: EntryId,
-        /// Whether the whole log goes. Decided when written: a replay may not hold the entries
-        /// that decide it.
+        /// Whether the whole log is discarded. This is decided at write time, because a replay may
+        /// lack the entries needed to decide it.
         reset: bool,
     },
     Birth {
@@ -68,13 +69,14 @@ pub(crate) enum Stored {
     Tombstone {
         group: GroupId,
         payload: Bytes,
-        /// The log copied it out of an old segment: it kills nobody.
+        /// Whether the tombstone was copied from an old segment. A copy does not destroy the group.
         carried: bool,
     },
     ForgetTombstone {
         group: GroupId,
     },
-    /// The state of a living group, copied out of an old segment, or marked as damaged.
+    /// The state of a live group, written when it is copied from an old segment or its damage mark
+    /// changes.
     Carried {
         group: GroupId,
         state: GroupState,

@@ -1,28 +1,29 @@
-//! The end of the log that is not known durable, in memory.
+//! An in-memory copy of the frames that are not yet known to be durable.
 //!
-//! A write goes to the cache of the operating system, and a lack of space may show only when that
-//! is written back. Segments are filled with zeros ahead of use, so on ext4, xfs and tmpfs a frame
-//! never needs new blocks. btrfs writes every page to a new place and counts it against quotas:
-//! there `ENOSPC` and `EDQUOT` hit writes and syncs of the log itself. The kernel then forgets the
-//! pages, and a second sync would succeed without having written them (`tinykv_env::classify`).
+//! A write goes to the page cache, so a lack of space may be detected only at writeback. Segments
+//! are zero-filled in advance, so a frame never needs new blocks on ext4, xfs or tmpfs. btrfs,
+//! however, writes every page to a new location and counts it against quotas, so writes and syncs
+//! of the log can fail with `ENOSPC` or `EDQUOT`. The kernel then forgets the dirty pages, and a
+//! second sync would succeed without writing them (`tinykv_env::classify`).
 //!
-//! So frames stay here until a sync has covered them, and after one that found no space all of them
-//! are written again, with the same bytes at the same places. Pages of earlier syncs are not touched:
-//! each sync ends at the border of a page. Nothing of it was promised, so nothing is lost, and the
-//! log goes on when there is space.
+//! Frames are therefore kept here until a sync covers them. After a sync that ran out of space,
+//! they are all rewritten with the same bytes at the same offsets. Pages of earlier syncs are not
+//! touched, because each sync ends at a page boundary. None of these frames was acknowledged as
+//! durable, so nothing is lost, and the log continues once space is available.
 
 use std::io;
 use std::sync::Arc;
 
 use crate::segment::Segment;
 
-/// Frames since the last sync, oldest first. A sync is due when they are longer than two segments.
+/// The frames written since the last sync, oldest first. A sync is forced when they exceed the size
+/// of two segments.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     frames: Vec<Unsynced>,
-    /// Frames from the start that the operating system has.
+    /// The number of leading frames that have been passed to the operating system.
     written: usize,
-    /// Bytes of all frames.
+    /// Total size of the frames, in bytes.
     pub(crate) bytes: u64,
 }
 
@@ -38,7 +39,7 @@ impl Tail {
         self.frames.is_empty()
     }
 
-    /// Whether the operating system has all of it.
+    /// Returns whether all frames have been passed to the operating system.
     pub(crate) fn is_written(&self) -> bool {
         self.written == self.frames.len()
     }
@@ -52,19 +53,19 @@ impl Tail {
         });
     }
 
-    /// Takes back the newest frame, which could not be written. Of what was written of it, the
-    /// start is made void, for the rest may have been zeros that stand there anyway.
+    /// Removes the newest frame after its write failed, and zeroes its start on disk. A partly
+    /// written frame could otherwise be valid, if the unwritten rest is all zeros like the file.
     pub(crate) fn take_back(&mut self) {
         let Some(frame) = self.frames.pop() else {
             return;
         };
         self.bytes -= frame.bytes.len() as u64;
-        // Best effort: whole or not, no promise rests on it, and the next frame covers it.
+        // Best effort: the frame was never acknowledged, and the next frame overwrites it.
         let void = [0; 8];
         let _ = frame.segment.file.write_at(&void, u64::from(frame.offset));
     }
 
-    /// Gives the operating system what it does not have yet.
+    /// Writes the frames that have not been passed to the operating system yet.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         while let Some(frame) = self.frames.get(self.written) {
             let offset = u64::from(frame.offset);
@@ -78,7 +79,7 @@ impl Tail {
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         let mut synced = None;
         for frame in &self.frames {
-            // Segments follow each other, and frames are in order.
+            // Frames are in order, so those of one segment are adjacent.
             if synced == Some(frame.segment.number) {
                 continue;
             }
@@ -91,7 +92,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Everything is durable. Returns a buffer for the next frame.
+    /// Drops all frames once they are durable. Returns a buffer to reuse for the next frame.
     pub(crate) fn clear(&mut self) -> Vec<u8> {
         let newest = self.frames.pop();
         self.frames.clear();

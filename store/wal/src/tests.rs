@@ -1,4 +1,4 @@
-//! Decoders against bytes nobody wrote, and what the books do that a whole log shows only rarely.
+//! Tests of the decoders on arbitrary bytes, and of index cases that whole-log tests rarely reach.
 
 use bytes::Bytes;
 use proptest::prelude::*;

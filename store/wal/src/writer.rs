@@ -1,4 +1,4 @@
-//! The one writer of the log.
+//! The log writer.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,109 +18,110 @@ use crate::stored::{GroupState, Stored};
 use crate::tail::Tail;
 use crate::{Batch, Position, Record, Recovered, WalError, WalOptions, WalReader, recover};
 
-/// The writing half of the log: one owner, the WAL thread of a store or whoever leads the group
-/// commit of a standalone engine.
+/// The writer of the log. It has a single owner: a store's WAL thread, or the current group commit
+/// leader of a standalone engine.
 #[derive(Debug)]
 pub struct Wal {
     pub(crate) env: Arc<dyn Env>,
     pub(crate) dir: PathBuf,
     pub(crate) options: WalOptions,
     pub(crate) log_id: u64,
-    /// Shared with the readers; locked for look-ups and entries, never over I/O.
+    /// The index, shared with the readers. It is locked for lookups and updates, never across I/O.
     pub(crate) index: Arc<Mutex<Index>>,
     pub(crate) pool: Pool,
-    /// The segment written to; none only while opening.
+    /// The segment being written. It is `None` only while the log is being opened.
     pub(crate) current: Option<Arc<Segment>>,
     pub(crate) end: End,
-    /// Everything before this is durable.
+    /// Everything before this position is durable.
     pub(crate) durable: Position,
-    /// What was written since the last sync.
+    /// The frames written since the last sync.
     tail: Tail,
-    /// The oldest segment in use, as frames say from now on.
+    /// The oldest segment in use, as recorded in new frames.
     pub(crate) oldest: u32,
-    /// Damage below this is on record.
+    /// Damage before this position has already been recorded.
     pub(crate) damage_known: Position,
-    /// The end of the last frame that says something.
+    /// The end of the last frame that contains records.
     pub(crate) last_record: Position,
-    /// The highest watermark that stands in a durable frame.
+    /// The highest watermark stored in a durable frame.
     pub(crate) covered: Position,
     /// Whether anything was appended since the last maintenance.
     pub(crate) busy: bool,
-    /// Whether a spare file is out to be filled.
+    /// Whether a caller is filling a spare file.
     pub(crate) is_filling: bool,
-    /// Segments that are dead but may still be read from.
+    /// Dead segments that readers may still be using.
     pub(crate) retired: Vec<Arc<Segment>>,
-    /// The error after which nothing is promised any more.
+    /// The fatal error, if any. All later writes and syncs fail with it.
     failed: Option<Arc<io::Error>>,
-    /// Frames are assembled here.
+    /// The buffer in which frames are assembled.
     buffer: Vec<u8>,
 }
 
-/// Where the next frame goes.
+/// The end of the log, where the next frame is written.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct End {
-    /// In the current segment.
+    /// The next frame's offset in the current segment.
     pub(crate) offset: u32,
-    /// Where the last frame ended.
+    /// The end of the last frame.
     pub(crate) continues: Position,
     /// The number of the last frame.
     pub(crate) number: u64,
 }
 
-/// What [`Wal::maintain`] found and did.
+/// The result of [`Wal::maintain`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Maintenance {
-    /// Segments that ceased to be in use.
+    /// The number of segments freed.
     pub recycled: u32,
-    /// Groups whose entries hold the oldest segment of a log over its target, and the index up
-    /// to which they would have to be cut: flush, then truncate them.
+    /// Groups whose entries pin the oldest segment of a log above its target size, each with the
+    /// index to truncate up to. The caller should flush and then truncate them.
     pub pinned: Vec<(GroupId, LogIndex)>,
-    /// Groups whose old entries could not be read when they were to be copied forward: damage
-    /// that appeared while running. Their peers are to be replaced (D6).
+    /// Groups whose old entries could not be read for copying forward, because of damage that
+    /// occurred at run time. Their peers must be replaced (D6).
     pub unreadable: Vec<GroupId>,
-    /// The spare segments could not be reserved: the disk is (nearly) full (D8).
+    /// Whether reserving spare segments failed because the disk is full or nearly full (D8).
     pub low_on_space: bool,
-    /// Why something was left for the next call, other than a lack of space: no file descriptor,
-    /// for instance.
+    /// The reason that work was postponed to the next call, such as a lack of file descriptors. A
+    /// lack of space is not reported here.
     pub postponed: Option<String>,
 }
 
-/// Extent of the log as a whole.
+/// The size and positions of the whole log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalStatus {
-    /// Segments in use.
+    /// The number of segments in use.
     pub segments_used: u32,
-    /// Segment files on disk, used or ready.
+    /// The number of segment files on disk, in use or spare.
     pub files: u32,
-    /// Bytes of one segment file.
+    /// Size of one segment file, in bytes.
     pub segment_bytes: u32,
     /// The end of the log.
     pub end: Position,
-    /// Everything before this is durable.
+    /// Everything before this position is durable.
     pub durable: Position,
 }
 
-/// Segments that ordinary batches leave free, so that what makes room finds some.
+/// The number of segments that ordinary batches leave free for the records that reclaim space.
 const RESERVED: u32 = 2;
 
-/// The buffer of a longer frame is given back after the sync.
+/// Maximum capacity of the frame buffer kept after a sync, in bytes. A larger buffer is freed.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
 
-/// Who asks for space.
+/// The purpose of a write, which determines whether the segment limit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A batch that holds something new: it is what the limit is for.
+    /// A batch with new data, which is subject to the limit.
     Ordinary,
-    /// What makes room, and the segment that every opening begins. Refusing these could leave a
-    /// full log full for ever, so only the disk limits them; each is far smaller than a segment.
+    /// A write that reclaims space, or that starts a segment when the log is opened. Rejecting
+    /// these could leave the log permanently full, so only disk space limits them. Each is far
+    /// smaller than a segment.
     Maintenance,
 }
 
 impl Wal {
-    /// Opens or creates the log in `dir` and recovers it. Whatever was torn at the end is cut
-    /// off; what is recovered is synced before this returns.
+    /// Opens or creates the log in `dir` and recovers it. A torn tail is discarded, and the
+    /// recovered data is synced before this returns.
     ///
-    /// The caller holds the lock of the data directory.
+    /// The caller must hold the lock on the data directory.
     pub fn open(
         env: Arc<dyn Env>,
         dir: &Path,
@@ -129,21 +130,23 @@ impl Wal {
         recover::open(env, dir, options)
     }
 
-    /// Whether there is a log in `dir`.
+    /// Returns whether `dir` contains a log.
     pub fn exists(env: &dyn Env, dir: &Path) -> Result<bool, WalError> {
         Ok(env.exists(dir)? && segment::list(env, dir)?.has_identity)
     }
 
-    /// Writes a batch behind the log's end and returns the end. In the operating system's cache
-    /// when it returns; durable when [`Wal::sync`] has returned a position at or behind it. (Of a
-    /// batch larger than a segment, the end may wait in memory for space until then.)
+    /// Appends a batch and returns the new end of the log.
+    ///
+    /// On return the batch is in the operating system's cache. It is durable once [`Wal::sync`] has
+    /// returned this position or a later one. Until then, the end of a batch larger than a segment
+    /// may remain in memory, waiting for space.
     ///
     /// # Errors
-    /// `TooLarge`, `Full`, `DiskFull` and `Io` leave everything as it was. `Failed` is final.
+    /// `TooLarge`, `Full`, `DiskFull` and `Io` leave the log unchanged. `Failed` is fatal.
     ///
     /// # Panics
-    /// When a record is impossible after those before it (entries that leave a gap, a record of
-    /// a group that is not there): the caller is wrong about its own log.
+    /// Panics if a record is inconsistent with the preceding records, such as entries that leave a
+    /// gap or a record for an unknown group. This is a bug in the caller.
     pub fn append(&mut self, batch: &Batch) -> Result<Position, WalError> {
         self.usable()?;
         let makes_room = |record: &Record| {
@@ -172,8 +175,8 @@ impl Wal {
     /// Makes everything appended durable and returns the end of the log.
     ///
     /// # Errors
-    /// `DiskFull` and `Io`: nothing more is durable than before, nothing is lost either, and the next
-    /// call tries it all again. `Failed` is final: every later call returns it again (D4).
+    /// After `DiskFull` or `Io`, no more data is durable than before, but none is lost, and the
+    /// next call retries all of it. `Failed` is fatal: every later call returns it again (D4).
     pub fn sync(&mut self) -> Result<Position, WalError> {
         self.usable()?;
         if self.tail.is_empty() {
@@ -187,7 +190,8 @@ impl Wal {
         if self.buffer.capacity() > BUFFER_KEPT_MAX {
             self.buffer = Vec::new();
         }
-        // What the last frame of this sync says about the one before is durable now.
+        // This sync's last frame holds the previous sync's position as its watermark, and that
+        // frame has just become durable.
         self.covered = self.durable;
         self.durable = self.end.continues;
         let mut index = self.index.lock();
@@ -211,14 +215,18 @@ impl Wal {
         Err(self.fail(error))
     }
 
-    /// Puts on record, durably, that acknowledged data of these groups may be lost: every later
-    /// start finds them [`crate::RecoveredGroup::damaged`] (D6), also those of which the log has
-    /// nothing. For damage that only the owner can see; what the log finds itself, it records itself.
+    /// Durably records that these groups may have lost acknowledged data. Every later recovery
+    /// reports them as [`crate::RecoveredGroup::damaged`] (D6), even if the log has no other record
+    /// of them.
+    ///
+    /// Use this for damage that only the owner can detect. The log records the damage that it
+    /// detects itself.
     pub fn mark_damaged(&mut self, groups: &[GroupId]) -> Result<(), WalError> {
         self.record_damage(groups, true)
     }
 
-    /// Takes that back, durably: an operator has decided that these groups go on with what is there.
+    /// Durably clears the damage mark of these groups, after an operator has decided to continue
+    /// with the remaining data.
     pub fn clear_damage(&mut self, groups: &[GroupId]) -> Result<(), WalError> {
         self.record_damage(groups, false)
     }
@@ -242,28 +250,29 @@ impl Wal {
         Ok(())
     }
 
-    /// A reader of entries; clone it freely.
+    /// Returns a reader of the log's entries, which is cheap to clone.
     pub fn reader(&self) -> WalReader {
         WalReader::new(self.log_id, self.index.clone())
     }
 
-    /// Everything before this is durable.
+    /// Returns the position before which everything is durable.
     pub fn durable(&self) -> Position {
         self.durable
     }
 
-    /// Whether damage below a watermark was found at this or any earlier start. It may have taken
-    /// the only record of a group, so that nobody here knows that it ever lived (D6).
+    /// Returns whether this or any earlier recovery found damage below a watermark. The damage may
+    /// have destroyed a group's only record, leaving no trace that the group existed (D6).
     pub fn was_damaged(&self) -> bool {
         self.damage_known > Position::default()
     }
 
-    /// Largest encoded record, in bytes. An entry's record is its payload and at most 96 bytes.
+    /// Returns the maximum size of an encoded record, in bytes. An entry's record is at most 96
+    /// bytes larger than its payload.
     pub fn record_bytes_max(&self) -> usize {
         WalOptions::payload_max(self.options.segment_bytes)
     }
 
-    /// The extent of the log.
+    /// Returns the size and positions of the log.
     pub fn status(&self) -> WalStatus {
         WalStatus {
             segments_used: self.index.lock().segments.len() as u32,
@@ -279,7 +288,7 @@ impl Wal {
         4 * self.status().segments_used < 3 * self.options.segments_max
     }
 
-    /// Whether the writer refuses everything because a write or sync failed.
+    /// Returns whether the writer rejects all calls because a sync failed.
     pub fn is_failed(&self) -> bool {
         self.failed.is_some()
     }
@@ -314,7 +323,7 @@ impl Wal {
         }
     }
 
-    /// Begins writing in segment `number`, with records of the log's own, and syncs them.
+    /// Starts segment `number`, writes the given internal records to it, and syncs them.
     pub(crate) fn begin(&mut self, number: u32, records: Vec<Stored>) -> Result<(), WalError> {
         self.make_ready(1, Purpose::Maintenance)?;
         self.enter_segment(number);
@@ -324,7 +333,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Encodes records of the log's own.
+    /// Encodes records that the log generates internally.
     pub(crate) fn encode_own(&self, records: &[Stored]) -> Vec<Part> {
         let encode = |stored: &Stored| {
             let mut bytes = Vec::new();
@@ -367,14 +376,16 @@ impl Wal {
         Ok(self.end.continues)
     }
 
-    /// Writes one frame at the end of the current segment, where it fits. A batch is refused with
-    /// its first frame or not at all: a later one that cannot be written waits for the sync.
+    /// Writes one frame at the end of the current segment, which must have room for it. Only a
+    /// failure of a batch's first frame rejects the batch. A later frame that cannot be written
+    /// stays in memory until the next sync.
     fn write_frame(&mut self, parts: &[Part], is_first: bool) -> Result<(), WalError> {
         let segment = self.current.clone().expect("a log is opened in a segment");
         let position = Position::new(segment.number, self.end.offset);
         let len = FRAME_HEADER as usize + parts.iter().map(|part| part.bytes.len()).sum::<usize>();
         self.buffer.clear();
-        // Exactly: a frame may have megabytes, and growth by doubling would take three times as many.
+        // Reserve the exact size: a frame can be megabytes long, and growth by doubling would use
+        // three times that.
         self.buffer.reserve_exact(len);
         self.buffer.resize(FRAME_HEADER as usize, 0);
         let mut starts = Vec::with_capacity(parts.len());
@@ -422,7 +433,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Which frames hold how many parts, and where a new segment begins.
+    /// Distributes parts over frames, and decides which frames start a new segment.
     fn plan(&self, parts: &[Part]) -> Vec<PlannedFrame> {
         let payload_max = WalOptions::payload_max(self.options.segment_bytes);
         let total: usize = parts.iter().map(|part| part.bytes.len()).sum();
@@ -471,7 +482,7 @@ impl Wal {
         self.end.offset = 0;
     }
 
-    /// Makes sure that `segments` files can be entered, for this purpose.
+    /// Ensures that `segments` spare files are ready, applying the limit for `purpose`.
     pub(crate) fn make_ready(&mut self, segments: u32, purpose: Purpose) -> Result<(), WalError> {
         if segments == 0 {
             return Ok(());
@@ -479,7 +490,8 @@ impl Wal {
         self.free_retired();
         let creatable = self.options.segments_max.saturating_sub(self.pool.files());
         let possible = self.pool.spare() as u32 + creatable;
-        // Maintenance frees nothing of a log within its target: a refused batch would wait for ever.
+        // Maintenance frees nothing while the log is within its target, so a batch rejected then
+        // would wait forever.
         let used = self.index.lock().segments.len() + self.retired.len();
         let can_shrink = used > self.options.segments_target as usize;
         if possible < segments + RESERVED && can_shrink && purpose == Purpose::Ordinary {
@@ -493,7 +505,8 @@ impl Wal {
         Ok(())
     }
 
-    /// One step of preparing a spare file. Nothing was promised of it, so no error is final.
+    /// Performs one step of preparing a spare file. The file holds no acknowledged data, so no
+    /// error is fatal.
     pub(crate) fn prepare_spare(&mut self) -> Result<(), WalError> {
         match self.pool.prepare() {
             Ok(()) => Ok(()),
@@ -502,7 +515,7 @@ impl Wal {
         }
     }
 
-    /// Dead segments that nobody reads become spare files.
+    /// Turns dead segments that have no readers into spare files.
     pub(crate) fn free_retired(&mut self) {
         for segment in std::mem::take(&mut self.retired) {
             match Arc::try_unwrap(segment) {
@@ -523,7 +536,8 @@ impl Wal {
         }
     }
 
-    /// What an error of a sync means that covered acknowledged data, or what may be promised soon.
+    /// Classifies the error of a sync that covered data that is acknowledged, or soon may be. A
+    /// failed fsync fails the writer permanently.
     pub(crate) fn sync_error(&mut self, error: io::Error) -> WalError {
         match classify(&error) {
             ErrorClass::FailedSync => self.fail(error),
@@ -531,9 +545,9 @@ impl Wal {
         }
     }
 
-    /// After a failed sync nothing is promised any more, now or by the next start.
+    /// Fails the writer permanently after a failed sync, and leaves a marker for the next recovery.
     fn fail(&mut self, error: io::Error) -> WalError {
-        // Best effort: where an fsync fails, this is likely to fail as well.
+        // Best effort: if an fsync has failed, this is likely to fail too.
         let _ = segment::leave_marker(&*self.env, &self.dir);
         let error = Arc::new(error);
         self.failed = Some(error.clone());
@@ -544,9 +558,9 @@ impl Wal {
 /// A frame to be written.
 #[derive(Clone, Copy, Debug)]
 struct PlannedFrame {
-    /// Whether it begins the next segment.
+    /// Whether the frame starts a new segment.
     new_segment: bool,
-    /// How many parts it takes.
+    /// The number of parts in the frame.
     parts: usize,
 }
 

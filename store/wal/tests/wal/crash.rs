@@ -42,8 +42,8 @@ fn crash_at_every_io_in_every_mode() {
     append_if_asked("wal_crash", &figures).expect("ledger");
 }
 
-/// Recovers, goes on a little, crashes again without any I/O failing, and recovers again: what
-/// was cut off the first time may not come back.
+/// Recovers, writes a little, crashes again without an I/O failure, and recovers again. Data
+/// discarded by the first recovery must not reappear.
 fn recover_twice(stopped: &Life, mode: CrashMode) {
     let env = stopped.env.duplicate();
     env.crash(mode);

@@ -1,4 +1,5 @@
-//! Damage of files at rest: told from a torn tail by the watermarks, and never forgotten (D5, D6).
+//! Damage to files at rest is distinguished from a torn tail by the watermarks, and is recorded
+//! permanently (D5, D6).
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use tinykv_wal::{Batch, ReadError, Record, Recovered, Wal, WalError};
 use crate::model::Model;
 use crate::trace::{DIR, Life};
 
-/// A log of three groups with entries that nobody truncates, synced after each batch.
+/// Creates a log of three groups with untruncated entries, synced after each batch.
 fn three_groups(seed: u64) -> Life {
     let mut life = Life::new(seed);
     life.options.segment_bytes = 32 << 10;

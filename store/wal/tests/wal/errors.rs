@@ -1,5 +1,5 @@
-//! Every error of the operating system at every call: nothing acknowledged is lost, no mark of a
-//! failed sync is left, and the writer goes on when the error has passed (D4, D8).
+//! Injects every operating system error at every call. No acknowledged data is lost, no marker of a
+//! failed sync is left, and the writer continues once the error clears (D4, D8).
 
 use std::path::Path;
 
@@ -55,7 +55,7 @@ fn no_passing_error_at_any_call_costs_a_promise() {
                 lives += 1;
                 refused += life.refused;
                 life.env.clear_faults();
-                // What waited in memory is written, and more can be.
+                // The frames kept in memory are written, and new appends succeed.
                 assert!(life.sync() && life.append() && life.sync());
                 let marker = Path::new(DIR).join("FSYNC_FAILED");
                 assert!(!life.env.exists(&marker).expect("exists"), "{error:?} {n}");

@@ -315,8 +315,8 @@ fn a_group_that_cannot_commit_does_not_fill_the_log_for_others() {
 
 #[test]
 fn a_reader_keeps_its_segment() {
-    // A recycled file is written over; whoever reads from it must be done first. Here the reads
-    // and the recycling alternate; that nobody reads a wrong entry is checked each time.
+    // A recycled file is overwritten, so its readers must finish first. This test alternates reads
+    // and recycling, and checks that every read returns the right entry.
     let life = Life::new(5);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");

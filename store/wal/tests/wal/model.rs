@@ -7,7 +7,7 @@ use tinykv_env::Prng;
 use tinykv_raft::{Entry, EntryId, GroupId, HardState, LogIndex, Payload, PeerId, Term};
 use tinykv_wal::{Batch, Record, Recovered, RecoveredGroup, WalReader};
 
-/// What the log should hold.
+/// The expected contents of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     pub(crate) groups: BTreeMap<GroupId, ModelGroup>,
@@ -102,7 +102,7 @@ impl Model {
         }
     }
 
-    /// What a restart found, read back entry by entry.
+    /// Builds a model from the recovered state by reading back every entry.
     pub(crate) fn of(recovered: &Recovered, reader: &WalReader) -> Model {
         let groups = recovered
             .groups

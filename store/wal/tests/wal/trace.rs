@@ -21,20 +21,20 @@ pub(crate) struct Life {
     pub(crate) history: Vec<Model>,
     /// The state known durable, as a place in `history`.
     pub(crate) synced: usize,
-    /// How often something was copied or recycled.
+    /// The number of segments recycled.
     pub(crate) recycled: u32,
     /// Void frames that the last opening found.
     pub(crate) torn_frames: u64,
-    /// The I/O at which the machine stops for good.
+    /// The I/O operation at which the machine stops.
     crash_at: Option<u64>,
     payload_max: u64,
-    /// The machine lacks something for so many refusals, then it has it again.
+    /// The number of calls still to be rejected before the resource shortage ends.
     pub(crate) refusals_left: u32,
     /// Calls of the log that were refused because of that.
     pub(crate) refused: u32,
 }
 
-/// What became of a call of the log.
+/// The outcome of a call to the log.
 enum Fate<T> {
     Done(T),
     /// For lack of something; nothing was promised.
@@ -143,7 +143,7 @@ impl Life {
                 possible.last()
             );
         };
-        // What was found once is durable: it may not be lost by the next crash.
+        // Recovered data is durable, so the next crash must not lose it.
         self.synced += at;
         self.history.truncate(self.synced + 1);
     }
