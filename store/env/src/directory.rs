@@ -1,13 +1,15 @@
-//! Directories that are still there after a power loss.
+//! Creates directories that survive a power loss.
 
 use std::io::{self, ErrorKind::PermissionDenied};
 use std::path::Path;
 
 use crate::Env;
 
-/// Creates a directory and those above it that are missing; an existing one is fine. Each has a
-/// durable name before anything is created in it, so it is enough to see to the last one that exists,
-/// in case the process that made it was killed before it had (D2).
+/// Durably creates a directory and any missing parents. An existing directory is not an error.
+///
+/// Each directory's entry is synced before anything is created in it. Of the existing ancestors,
+/// only the deepest therefore needs a sync, in case the process that created it was killed before
+/// syncing it (D2).
 pub fn create_dir_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for directory in path.ancestors() {
@@ -16,7 +18,8 @@ pub fn create_dir_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
         }
         if env.exists(directory)? {
             match sync_name(env, directory) {
-                // Where this process may not look, others have made the directories.
+                // An ancestor in a directory that this process cannot read was created by another
+                // program.
                 Err(error) if error.kind() == PermissionDenied && directory != path => {}
                 synced => synced?,
             }

@@ -1,41 +1,44 @@
-//! What an error of the operating system means for what was promised.
+//! Classifies operating system errors by their effect on durability.
 //!
-//! Three classes, decided here and nowhere else:
+//! This module alone assigns errors to the three classes:
 //!
-//! | class | what happened | what the caller does |
+//! | class | cause | caller's action |
 //! |---|---|---|
-//! | [`ErrorClass::Retry`] | the call did nothing: no descriptor, no memory, a name that cannot be opened or created, a failed read or write | report it, and try again later |
-//! | [`ErrorClass::NoSpace`] | disk or quota is full, at the call or when the cache was written back | refuse new data; what was not synced is written again from memory, or given up |
-//! | [`ErrorClass::FailedSync`] | a sync was tried and failed | stop, if the file holds acknowledged data |
+//! | [`ErrorClass::Retry`] | the call had no effect: no descriptor, no memory, a file that cannot be opened or created, a failed read or write | report the error and retry later |
+//! | [`ErrorClass::NoSpace`] | the disk or quota is full, at the call or at writeback | reject new data; rewrite unsynced data from memory, or discard it |
+//! | [`ErrorClass::FailedSync`] | a sync was attempted and failed | stop, if the file holds acknowledged data |
 //!
-//! Only the caller knows whether a file holds acknowledged data. A failed sync of a file that can be
-//! thrown away (a spare segment, a table that no version names yet) costs that file and no more.
+//! Only the caller knows whether a file holds acknowledged data. A failed sync of a disposable file
+//! (a spare segment, or a table that no version references yet) loses only that file.
 //!
-//! # No space at a sync
+//! # Running out of space during a sync
 //!
-//! A write goes to the page cache, and `ENOSPC` or `EDQUOT` may come when the cache is written back:
-//! with delayed allocation (ext4, xfs), and on btrfs, which writes even an allocated page to a new
-//! place, so that a quota hits files of fixed size as well. The kernel then drops the pages or calls
-//! them clean: a second sync succeeds and has written nothing. What earlier syncs covered is
-//! untouched. So after such a sync everything written *since the last good one* is written once more
-//! and synced, or was never promised and is given up. To repeat the sync alone loses data.
+//! A write goes to the page cache, so `ENOSPC` or `EDQUOT` may occur at writeback. This happens
+//! with delayed allocation (ext4, xfs). It also happens on btrfs, which writes even an allocated
+//! page to a new location, so that a quota affects fixed-size files too. The kernel then drops the
+//! pages or marks them clean, and a second sync succeeds without writing anything. Data covered by
+//! earlier syncs is not affected. After such a sync, everything written *since the last successful
+//! sync* must be rewritten and synced, or discarded as never acknowledged. Repeating only the sync
+//! loses data.
 //!
-//! A directory is different: its entries are metadata, which stay pending in the journal, and
-//! repeating [`crate::Env::sync_dir`] is right.
+//! Directories are different. Their entries are metadata that stays pending in the journal, so
+//! retrying [`crate::Env::sync_dir`] is correct.
 
 use std::error::Error;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What can be done about an error.
+/// The class of an I/O error, which determines how the caller should react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// The call did nothing and nothing was promised. It may succeed later.
+    /// The call had no effect and nothing was acknowledged. It may succeed later.
     Retry,
-    /// The disk or a quota is full. Of a sync: what was written since the last good one may be lost.
+    /// The disk or a quota is full. After a sync, data written since the last successful sync may
+    /// be lost.
     NoSpace,
-    /// A sync was tried and failed: what it covered may be lost whatever a later one says (D4).
+    /// A sync was attempted and failed. The data it covered may be lost even if a later sync
+    /// succeeds (D4).
     FailedSync,
 }
 
@@ -58,9 +61,9 @@ pub enum Call {
     List,
     /// `exists`, `available_space` and the length of a file.
     Stat,
-    /// The first half of `sync_dir`: no sync was tried when it fails.
+    /// Opening the directory in `sync_dir`. If this fails, no sync was attempted.
     OpenDir,
-    /// The second half of `sync_dir`.
+    /// Syncing the opened directory in `sync_dir`.
     SyncDir,
     /// `lock_dir`.
     Lock,
@@ -94,14 +97,15 @@ impl Call {
         Call::Sync,
     ];
 
-    /// Whether it makes something durable.
+    /// Returns whether the call syncs a file or a directory.
     pub fn is_sync(self) -> bool {
         matches!(self, Call::Sync | Call::SyncDir)
     }
 }
 
-/// The source of every [`io::Error`] of this crate: an `io::Error` that is made of a kind and a
-/// sentence loses the number, and `EMFILE` has no stable kind.
+/// The source of every [`io::Error`] from this crate. It preserves the error number, which an
+/// `io::Error` built from a kind and a message loses. The kind is not enough, because `EMFILE` has
+/// no stable one.
 #[derive(Debug)]
 struct FailedCall {
     call: Call,
@@ -118,8 +122,9 @@ impl fmt::Display for FailedCall {
 
 impl Error for FailedCall {}
 
-/// The error of a call, naming the path. Its kind stays, and [`classify`] finds call and number
-/// again. Every implementation of [`crate::Env`] makes its errors by this.
+/// Wraps the error of a call and adds the path. The error keeps its kind, and [`classify`] can
+/// recover the call and the error number. Every implementation of [`crate::Env`] creates its errors
+/// with this function.
 pub fn failed_call(call: Call, path: &Path, error: &io::Error) -> io::Error {
     let failed = FailedCall {
         call,
@@ -130,7 +135,7 @@ pub fn failed_call(call: Call, path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), failed)
 }
 
-/// Sorts an error of any call of [`crate::Env`] or [`crate::File`].
+/// Classifies an error from any call of [`crate::Env`] or [`crate::File`].
 pub fn classify(error: &io::Error) -> ErrorClass {
     let is_full = match errno(error) {
         Some(errno) => errno == libc::ENOSPC || errno == libc::EDQUOT,
@@ -146,8 +151,8 @@ pub fn classify(error: &io::Error) -> ErrorClass {
     }
 }
 
-/// Whether the machine lacks something that comes back: descriptors, memory or space. However often
-/// such an error comes, it says nothing about the data: no replica is damaged by it.
+/// Returns whether the error is a temporary lack of descriptors, memory or space. Such an error
+/// never indicates damaged data or a damaged replica, however often it occurs.
 pub fn is_shortage(error: &io::Error) -> bool {
     const SCARCE: [i32; 5] = [
         libc::EMFILE,
@@ -163,8 +168,8 @@ pub fn is_shortage(error: &io::Error) -> bool {
     }
 }
 
-/// Whether the file system does not know the call: no hard links on vfat, no locks on some network
-/// file systems.
+/// Returns whether the file system does not support the call, such as hard links on vfat or locks
+/// on some network file systems.
 pub fn is_unsupported(error: &io::Error) -> bool {
     let errno = errno(error);
     let is_link = source(error).is_some_and(|failed| failed.call == Call::Link);
@@ -174,7 +179,7 @@ pub fn is_unsupported(error: &io::Error) -> bool {
     })
 }
 
-/// The number that the operating system gave, if the error comes from there.
+/// Returns the operating system's error number, if there is one.
 pub fn errno(error: &io::Error) -> Option<i32> {
     let known = source(error).and_then(|failed| failed.errno);
     known.or_else(|| error.raw_os_error())

@@ -3,10 +3,10 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Addresses of the network interfaces that are up, in the order of the interfaces.
+/// Returns the addresses of the network interfaces that are up, in interface order.
 ///
 /// # Errors
-/// The operating system cannot list them.
+/// Fails if the operating system cannot list the interfaces.
 pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
     let mut first: *mut libc::ifaddrs = std::ptr::null_mut();
     // SAFETY: `first` is writable; it is freed below and nowhere else.
@@ -15,11 +15,11 @@ pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
     }
     let mut addresses = Vec::new();
     let mut next = first;
-    // SAFETY: the list and all it points to stay as they are until `freeifaddrs`, and its last entry
-    // has a null pointer as `ifa_next`.
+    // SAFETY: the list and everything it points to stay unchanged until `freeifaddrs`, and its last
+    // entry has a null `ifa_next`.
     while let Some(entry) = unsafe { next.as_ref() } {
         let is_up = entry.ifa_flags & libc::IFF_UP.unsigned_abs() != 0;
-        // SAFETY: `ifa_addr` is null or an address of the kind that its family names.
+        // SAFETY: `ifa_addr` is null or points to an address of the type that its family specifies.
         if let Some(address) = unsafe { address(entry.ifa_addr) }.filter(|_| is_up) {
             addresses.push(address);
         }
@@ -31,13 +31,14 @@ pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
 }
 
 /// # Safety
-/// `raw` is null or points to a socket address as long as its family says.
+/// `raw` must be null or point to a socket address of the length that its family implies.
 unsafe fn address(raw: *const libc::sockaddr) -> Option<IpAddr> {
-    // SAFETY: see above; every socket address begins with its family.
+    // SAFETY: guaranteed by the caller (see above); every socket address begins with its family.
     let family = i32::from(unsafe { raw.as_ref() }?.sa_family);
     match family {
         libc::AF_INET => {
-            // SAFETY: the family says that it is one of these; it is copied out unaligned.
+            // SAFETY: the family shows that the address has this type, and it is copied with an
+            // unaligned read.
             let found = unsafe { raw.cast::<libc::sockaddr_in>().read_unaligned() };
             let number = u32::from_be(found.sin_addr.s_addr);
             Some(IpAddr::V4(Ipv4Addr::from(number)))

@@ -1,27 +1,28 @@
-//! Files, clock and randomness behind traits, so that everything above can be crashed on purpose.
+//! Traits for files, clocks and randomness, which let tests simulate crashes of all higher layers.
 //!
-//! Two environments exist. [`OsEnv`] is the operating system. [`SimEnv`] is a disk, a clock and a
-//! random source in memory, owned by the simulator: it forgets on a crash what was not synced,
-//! data and directory entries alike, in the ways real disks do.
+//! There are two environments. [`OsEnv`] uses the operating system. [`SimEnv`] is an in-memory
+//! disk, clock and random source controlled by the simulator. On a crash it loses unsynced data and
+//! directory entries in the same ways as real disks.
 //!
 //! # Contract
 //!
-//! * A write is visible to every later read of the process at once; it is *durable* only after
-//!   [`File::sync_data`] (contents and length) returned `Ok`.
-//! * A created, renamed, linked or removed name is durable only after [`Env::sync_dir`] of its
-//!   directory returned `Ok` (D2).
-//! * After a failed sync what it covered may be lost even if a later sync succeeds (D4). Nothing
-//!   here retries.
-//! * Every error keeps its [`std::io::ErrorKind`] and names the path. [`classify`] sorts it into one
-//!   of three classes, by which all code above decides ([`ErrorClass`]): *retry*, *no space*, and
-//!   *failed sync*, the only one that may end a process.
-//! * `now` is monotonic, counts suspension and has an arbitrary origin; it is a [`Duration`]
-//!   because the pure cores may not know `Instant`.
+//! * A write is immediately visible to all later reads in the process. It is *durable* only after
+//!   [`File::sync_data`], which covers contents and length, has returned `Ok`.
+//! * Creating, renaming, linking or removing a name is durable only after [`Env::sync_dir`] of its
+//!   directory has returned `Ok` (D2).
+//! * After a failed sync, the data it covered may be lost even if a later sync succeeds (D4). This
+//!   crate never retries.
+//! * Every error keeps its [`std::io::ErrorKind`] and names the path. [`classify`] assigns it to
+//!   one of three classes ([`ErrorClass`]), on which all higher layers base their handling:
+//!   *retry*, *no space* and *failed sync*. Only a failed sync may stop a process.
+//! * `now` is monotonic, includes time spent suspended, and has an arbitrary origin. It is a
+//!   [`Duration`] because the pure cores must not use `Instant`.
 //!
-//! # Errors of the operating system in tests
+//! # Injecting operating system errors in tests
 //!
-//! Any call of a [`SimEnv`] can fail with any error that Linux gives there. The `n`-th call that can
-//! fail with `EMFILE`, the third sync with `EDQUOT`, all writes from now on, or one call in a hundred:
+//! Any call of a [`SimEnv`] can fail with any error that Linux can return for it. A fault can hit
+//! the `n`-th matching call, all matching calls from the `n`-th onwards, or random calls, such as
+//! one in a hundred:
 //!
 //! ```
 //! use std::path::Path;
@@ -40,8 +41,9 @@
 //! env.open(Path::new("a")).expect("as if nothing had been");
 //! ```
 //!
-//! To try an error at *every* call, run a trace once, read [`SimEnv::calls`]`(error.calls())`, and run
-//! it again for every `n` up to there. Faults stay over a crash until they are cleared.
+//! To test an error at *every* call, run a trace once, read [`SimEnv::calls`]`(error.calls())`, and
+//! rerun the trace for every `n` up to that count. Faults persist across crashes until they are
+//! cleared.
 
 mod directory;
 mod failure;
@@ -63,44 +65,45 @@ pub use os::OsEnv;
 pub use random::Prng;
 pub use sim::{CrashMode, Fault, SimEnv, SystemError};
 
-/// The outside world as far as storage and time go.
+/// Access to the file system, clocks and randomness.
 pub trait Env: Send + Sync + Debug {
-    /// Creates a directory and its parents; an existing one is fine.
+    /// Creates a directory and its parents. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates a new file for reading and writing; `AlreadyExists` if the name is taken.
+    /// Creates a new file for reading and writing. Fails with `AlreadyExists` if the name exists.
     fn create(&self, path: &Path) -> io::Result<FileHandle>;
 
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<FileHandle>;
 
-    /// Removes a name. The contents go with the last open handle.
+    /// Removes a file's name. Its contents remain until the last open handle is closed.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Renames a file, replacing what stands at `to`.
+    /// Renames a file, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name; `AlreadyExists` if the name is taken.
+    /// Creates a hard link to a file. Fails with `AlreadyExists` if the name exists.
     fn hard_link(&self, original: &Path, link: &Path) -> io::Result<()>;
 
-    /// Files and directories directly inside `path`, sorted by name.
+    /// Returns the files and directories directly inside `path`, sorted by name.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// Whether a name exists.
+    /// Returns whether a path exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the entries of a directory durable. An empty path is the current directory: that is what
-    /// [`Path::parent`] gives for a name alone.
+    /// Makes the entries of a directory durable. An empty path means the current directory, because
+    /// [`Path::parent`] returns an empty path for a bare name.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Takes the exclusive lock of a directory (a file named `LOCK` in it); `WouldBlock` while
-    /// anybody else holds it. Dropping the result, or the end of the process, releases it.
+    /// Takes the exclusive lock on a directory, using a file named `LOCK` in it. Fails with
+    /// `WouldBlock` if the lock is already held. The lock is released when the result is dropped or
+    /// the process exits.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
 
-    /// Bytes that can still be written to the file system that holds `path`.
+    /// Returns the available space on the file system that holds `path`, in bytes.
     fn available_space(&self, path: &Path) -> io::Result<u64>;
 
     /// Returns the size of the file system that holds `path` in bytes, or `None` if it is unknown.
@@ -108,49 +111,50 @@ pub trait Env: Send + Sync + Debug {
         None
     }
 
-    /// Monotonic time, suspension included, since an arbitrary origin.
+    /// Returns the monotonic time since an arbitrary origin, including time spent suspended.
     fn now(&self) -> Duration;
 
-    /// Wall-clock time since the Unix epoch. Never used for anything that must be safe (C3).
+    /// Returns the wall-clock time since the Unix epoch. No safety property may depend on it (C3).
     fn wall_clock(&self) -> Duration;
 
-    /// A number nobody can guess (`OsEnv`) or everybody can repeat (`SimEnv`).
+    /// Returns a random number, which is unpredictable in `OsEnv` and reproducible in `SimEnv`.
     fn random_u64(&self) -> u64;
 }
 
-/// An open file. Shared by all who read it; the last handle closes it.
+/// A shared handle to an open file. Dropping the last handle closes the file.
 pub type FileHandle = Arc<dyn File>;
 
-/// Reads and writes at positions; there is no cursor.
+/// An open file with positioned reads and writes, and no cursor.
 #[expect(
     clippy::len_without_is_empty,
     reason = "the length of a file is fallible"
 )]
 pub trait File: Send + Sync + Debug {
-    /// The path it was opened under, for messages.
+    /// Returns the path with which the file was opened, for error messages.
     fn path(&self) -> &Path;
 
-    /// Reads up to `buf.len()` bytes from `offset`; fewer only at the end of the file.
+    /// Reads up to `buf.len()` bytes at `offset`. Reads fewer only at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Reads exactly `buf.len()` bytes; `UnexpectedEof` if the file ends before.
+    /// Reads exactly `buf.len()` bytes at `offset`. Fails with `UnexpectedEof` if the file is too
+    /// short.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Writes all of `buf` at `offset`, extending the file as needed.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Writes so many zeros at `offset`, to be written over by short pieces later.
+    /// Writes `len` zeros at `offset`, in preparation for small overwrites.
     fn write_zeros(&self, len: usize, offset: u64) -> io::Result<()> {
         self.write_at(&vec![0; len], offset)
     }
 
-    /// Makes contents and length durable.
+    /// Makes the file's contents and length durable.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// The length in bytes.
+    /// Returns the file's length, in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 }
 
@@ -165,5 +169,5 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// Held as long as a process works in a directory.
+/// An exclusive lock on a directory, held while a process uses it.
 pub trait DirLock: Send + Sync + Debug {}

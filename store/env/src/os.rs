@@ -1,4 +1,4 @@
-//! The operating system (Linux): positioned reads and writes, `fdatasync`, `flock`.
+//! The Linux environment, based on positioned reads and writes, `fdatasync` and `flock`.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use crate::{Call, DirEntry, DirLock, Env, File, FileHandle, failed_call};
 
-/// The real world. Stateless, so any number of copies is the same one.
+/// The operating system's environment. It is stateless, so all copies are equivalent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEnv;
 
 impl OsEnv {
-    /// The environment as what everything above takes.
+    /// Returns the environment as a shared trait object.
     pub fn shared() -> Arc<dyn Env> {
         Arc::new(OsEnv)
     }
@@ -190,8 +190,8 @@ impl File for OsFile {
             .map_err(|e| failed_call(Call::Write, &self.path, &e))
     }
 
-    /// Page by page: Linux caches a long write in one piece, and each short one that comes later goes through
-    /// all of that piece.
+    /// Writes one page at a time. Linux caches a large write as one unit, and every later small
+    /// write would have to process that whole unit.
     fn write_zeros(&self, len: usize, offset: u64) -> io::Result<()> {
         const PAGE: usize = 4096;
         (0..len).step_by(PAGE).try_for_each(|start| {
@@ -221,7 +221,7 @@ impl File for OsFile {
     }
 }
 
-/// `flock` goes with the open file; the `LOCK` file itself stays.
+/// An `flock` lock, which is tied to the open file. The `LOCK` file itself is never removed.
 #[derive(Debug)]
 struct OsDirLock {
     file: fs::File,
@@ -231,8 +231,9 @@ impl DirLock for OsDirLock {}
 
 impl Drop for OsDirLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child process that another thread is starting has the open file, too,
-        // until it runs its program. If this fails, closing is what is left.
+        // Unlock explicitly, because a child process that another thread is spawning shares the
+        // open file until it executes its program. If unlocking fails, closing the file is the
+        // fallback.
         let _ = self.file.unlock();
     }
 }

@@ -1,13 +1,14 @@
-//! The one pseudo-random generator of the house: small, seeded, the same on every machine.
+//! The project's pseudo-random number generator: small, seeded and identical on every machine.
 
-/// xoshiro256++ (Blackman and Vigna, 2019) seeded through splitmix64. Not for secrets.
+/// xoshiro256++ (Blackman and Vigna, 2019), seeded through splitmix64. It is not cryptographically
+/// secure.
 #[derive(Clone, Debug)]
 pub struct Prng {
     state: [u64; 4],
 }
 
 impl Prng {
-    /// The same seed gives the same numbers, for ever.
+    /// Creates a generator. The same seed always produces the same numbers.
     pub fn new(seed: u64) -> Prng {
         let mut mixer = seed;
         let mut next = || {
@@ -22,12 +23,12 @@ impl Prng {
         }
     }
 
-    /// A generator whose stream is independent of this one's further use.
+    /// Returns a new generator whose output is independent of further use of this one.
     pub fn fork(&mut self) -> Prng {
         Prng::new(self.next_u64())
     }
 
-    /// 64 uniform bits.
+    /// Returns 64 uniformly distributed bits.
     pub fn next_u64(&mut self) -> u64 {
         let [s0, s1, s2, s3] = &mut self.state;
         let result = s0.wrapping_add(*s3).rotate_left(23).wrapping_add(*s0);
@@ -41,22 +42,22 @@ impl Prng {
         result
     }
 
-    /// Uniform in `0..bound`; 0 when `bound` is 0.
+    /// Returns a uniform number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// Uniform in `low..=high`; `low` when the range is empty.
+    /// Returns a uniform number in `low..=high`, or `low` if the range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// True once in `one_in` on average; never for 0.
+    /// Returns `true` with probability `1 / one_in`, and never if `one_in` is 0.
     pub fn chance(&mut self, one_in: u64) -> bool {
         one_in > 0 && self.below(one_in) == 0
     }
 
-    /// One element of a slice that is not empty.
+    /// Returns a random element of the slice, or `None` if it is empty.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         items.get(self.below(items.len() as u64) as usize)
     }

@@ -1,8 +1,8 @@
-//! The file system of a simulated machine: directories, names, and what a crash does to them.
+//! The file system of a simulated machine: directories, names and their behaviour in a crash.
 //!
-//! Directory changes are remembered in order until the directory is synced. A rename is one
-//! change, so it never half happens. What survives a crash is a prefix of the changes of each
-//! kind of crash, as a journalling file system gives.
+//! Directory changes are kept in order until the directory is synced. A rename is a single change,
+//! so it is atomic. In every crash mode, a prefix of the pending changes survives, as in a
+//! journalling file system.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +31,7 @@ struct Directory {
     durable: BTreeMap<String, Inode>,
 }
 
-/// A change of directories that survives a crash as a whole or not at all.
+/// A directory change that is atomic with respect to crashes.
 #[derive(Clone, Debug)]
 struct DirectoryChange {
     edits: Vec<(Inode, String, Option<Inode>)>,
@@ -42,9 +42,9 @@ struct DirectoryChange {
 pub(super) struct Disk {
     nodes: BTreeMap<Inode, Node>,
     next: u64,
-    /// Changes of directories that were not synced yet, oldest first.
+    /// The unsynced directory changes, oldest first.
     pending: Vec<DirectoryChange>,
-    /// Bytes of file contents that fit; `None`: no limit.
+    /// The capacity for file contents in bytes, or `None` for no limit.
     pub(super) capacity: Option<u64>,
 }
 
@@ -208,12 +208,12 @@ impl Disk {
         }
     }
 
-    /// Whether a sync of the file covers data that may be relied on.
+    /// Returns whether a sync of the file covers data that may have been acknowledged.
     pub(super) fn holds_promises(&self, inode: Inode) -> bool {
         matches!(self.nodes.get(&inode), Some(Node::File(pages)) if pages.hold_promises())
     }
 
-    /// Bytes that still fit.
+    /// Returns the free space, in bytes.
     pub(super) fn available(&self) -> u64 {
         let used = || -> u64 {
             let size = |node: &Node| match node {
@@ -226,7 +226,7 @@ impl Disk {
             .map_or(u64::MAX, |capacity| capacity.saturating_sub(used()))
     }
 
-    /// What is left after the machine lost power (or the process was killed, `KeepAll`).
+    /// Applies a power loss to the disk. `KeepAll`, which models a killed process, changes nothing.
     pub(super) fn crash(&mut self, mode: CrashMode, random: &mut Prng) {
         if mode == CrashMode::KeepAll {
             return;
@@ -248,7 +248,8 @@ impl Disk {
         self.drop_unreachable();
     }
 
-    /// Removes what no name leads to. Open files stay readable until the next crash only.
+    /// Removes files and directories that have no name. Open files stay readable only until the
+    /// next crash.
     fn drop_unreachable(&mut self) {
         let mut reachable = BTreeMap::new();
         let mut queue = vec![ROOT];

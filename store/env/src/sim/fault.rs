@@ -1,30 +1,30 @@
-//! Errors that a simulated operating system makes up, at the calls that Linux lets fail with them.
+//! Injected operating system errors, at the calls for which Linux can return them.
 
 use crate::{Call, Prng};
 
-/// An error of the operating system that is no fault of the data.
+/// An operating system error that is not caused by the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SystemError {
     /// `EMFILE`: the process has no file descriptor left.
     ProcessDescriptors,
-    /// `ENFILE`: the machine has none.
+    /// `ENFILE`: the system has no file descriptor left.
     MachineDescriptors,
-    /// `ENOMEM`.
+    /// `ENOMEM`: out of memory.
     Memory,
-    /// `EAGAIN`: not now.
+    /// `EAGAIN`: the resource is temporarily unavailable.
     Busy,
-    /// `ENOSPC`; of a sync: the pages that it covered never reach the disk.
+    /// `ENOSPC`: the disk is full. In a sync, the pages that it covered never reach the disk.
     DiskFull,
-    /// `EDQUOT`, at the same calls.
+    /// `EDQUOT`: the quota is exceeded. It affects the same calls as `DiskFull`.
     QuotaFull,
-    /// `EIO`; of a sync: the pages that it covered never reach the disk.
+    /// `EIO`: an I/O error. In a sync, the pages that it covered never reach the disk.
     Io,
     /// `EOPNOTSUPP`: the file system has no hard links or no locks.
     Unsupported,
 }
 
 impl SystemError {
-    /// Every error that may come and go on a machine that works, for tests that enumerate them.
+    /// All errors that can be transient on a working machine, for tests that enumerate them.
     pub const ALL: [SystemError; 7] = [
         SystemError::ProcessDescriptors,
         SystemError::MachineDescriptors,
@@ -35,7 +35,7 @@ impl SystemError {
         SystemError::Io,
     ];
 
-    /// Its number.
+    /// Returns the error number.
     pub fn errno(self) -> i32 {
         match self {
             SystemError::ProcessDescriptors => libc::EMFILE,
@@ -49,7 +49,7 @@ impl SystemError {
         }
     }
 
-    /// The calls that fail with it.
+    /// Returns the calls that can fail with this error.
     pub fn calls(self) -> &'static [Call] {
         match self {
             SystemError::ProcessDescriptors | SystemError::MachineDescriptors => &[
@@ -74,7 +74,7 @@ impl SystemError {
                 Call::Write,
                 Call::SetLen,
             ],
-            // Of a lock it says that another process holds it.
+            // `Lock` is excluded, because there `EAGAIN` means that another process holds the lock.
             SystemError::Busy => &[
                 Call::Create,
                 Call::Open,
@@ -101,7 +101,7 @@ impl SystemError {
     }
 }
 
-/// An error to inject, and where.
+/// An error to inject, and the calls that it affects.
 #[derive(Clone, Debug)]
 pub struct Fault {
     error: SystemError,
@@ -113,31 +113,33 @@ pub struct Fault {
 
 #[derive(Clone, Copy, Debug)]
 enum When {
-    /// The calls with these numbers, counted from 1.
+    /// Fails the calls numbered `first..=last`, counting from 1.
     Numbered { first: u64, last: u64 },
-    /// Each with a chance of one in so many.
+    /// Fails each call with probability `1 / one_in`.
     Chance { one_in: u64 },
 }
 
 impl Fault {
-    /// The `n`-th matching call from now on fails, counted from 1.
+    /// Creates a fault that fails the `n`-th matching call after injection, counting from 1.
     pub fn nth(error: SystemError, n: u64) -> Fault {
         Fault::new(error, When::Numbered { first: n, last: n })
     }
 
-    /// The `n`-th matching call from now on fails, and all after it until
-    /// [`super::SimEnv::clear_faults`].
+    /// Creates a fault that fails the `n`-th matching call after injection, and all later ones
+    /// until [`super::SimEnv::clear_faults`].
     pub fn from_nth(error: SystemError, n: u64) -> Fault {
         let last = u64::MAX;
         Fault::new(error, When::Numbered { first: n, last })
     }
 
-    /// Each matching call fails with a chance of one in so many, which follows from the seed.
+    /// Creates a fault that fails each matching call with probability `1 / one_in`, determined by
+    /// the seed.
     pub fn one_in(error: SystemError, one_in: u64) -> Fault {
         Fault::new(error, When::Chance { one_in })
     }
 
-    /// The same, at these kinds of calls only; without it, all of [`SystemError::calls`] match.
+    /// Restricts the fault to these kinds of calls. By default, all of [`SystemError::calls`]
+    /// match.
     pub fn at(mut self, calls: &'static [Call]) -> Fault {
         self.calls = calls;
         self
@@ -164,12 +166,13 @@ impl Fault {
     }
 }
 
-/// The faults of a machine, and its calls so far.
+/// A machine's injected faults and call counts.
 #[derive(Clone, Debug)]
 pub(super) struct Faults {
     pub(super) injected: Vec<Fault>,
     counts: [u64; Call::ALL.len()],
-    /// Its own, so that a fault changes nothing else that follows from the seed.
+    /// A separate generator, so that injecting a fault does not change the machine's other random
+    /// choices.
     random: Prng,
 }
 
@@ -182,7 +185,7 @@ impl Faults {
         }
     }
 
-    /// Counts a call, and says how it is to fail.
+    /// Counts a call, and returns the error to inject into it, if any.
     pub(super) fn on_call(&mut self, call: Call) -> Option<SystemError> {
         self.counts[call as usize] += 1;
         let mut error = None;
@@ -198,7 +201,7 @@ impl Faults {
         calls.iter().map(|call| self.counts[*call as usize]).sum()
     }
 
-    /// How much of a write that fails was written all the same.
+    /// Returns the number of bytes that a failed write of `len` bytes still writes.
     pub(super) fn written_part(&mut self, len: usize) -> usize {
         self.random.below(len as u64) as usize
     }

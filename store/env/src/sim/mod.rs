@@ -1,16 +1,16 @@
-//! A machine in memory: a disk that forgets what was not synced, a clock that only the simulator
-//! moves, and random numbers from a seed.
+//! A simulated machine: an in-memory disk that loses unsynced data, a clock that only the simulator
+//! advances, and seeded random numbers.
 //!
-//! # How a test uses it
+//! # Usage in tests
 //!
-//! Run a trace once and read [`SimEnv::io_count`]; then run it again for every `n` up to there
-//! with [`SimEnv::crash_at`]`(n)`: the `n`-th I/O and all after it fail. [`SimEnv::crash`] then
-//! turns the volatile state into what the disk would hold after power loss, in one of the ways
-//! of [`CrashMode`], makes every open file of before unusable, and lets the next life begin.
+//! Run a trace once and read [`SimEnv::io_count`]. Then rerun it for every `n` up to that count
+//! with [`SimEnv::crash_at`]`(n)`, which fails the `n`-th I/O operation and all later ones.
+//! [`SimEnv::crash`] then reduces the volatile state to the disk's contents after a power loss,
+//! according to a [`CrashMode`]. It also invalidates all open files and restarts the machine.
 //! [`SimEnv::duplicate`] copies the machine, so that one run can be crashed in all modes.
 //!
-//! The I/O at which a crash happens may have reached the disk or not: a write is in the volatile
-//! cache (and survives or not as the mode says), a sync has not happened.
+//! The operation at the crash point may or may not reach the disk. A write reaches the volatile
+//! cache, and the mode decides whether it survives. A sync has no effect.
 
 mod disk;
 mod fault;
@@ -33,22 +33,22 @@ use fault::Faults;
 
 pub use fault::{Fault, SystemError};
 
-/// What a crash does to data and names that were not synced.
+/// The effect of a crash on unsynced data and directory entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashMode {
-    /// The process dies, the machine does not: nothing is lost now, and what was not synced can
-    /// still be lost in a later crash.
+    /// Only the process crashes. Nothing is lost, but unsynced data can still be lost in a later
+    /// crash.
     KeepAll,
-    /// Power loss at its plainest: all that was not synced is gone.
+    /// A simple power loss: everything unsynced is lost.
     DropUnsynced,
-    /// Each page written since its file's sync survives by chance, in no order; a prefix of the
-    /// directory changes survives.
+    /// A random subset of the unsynced pages survives, and so does a prefix of the directory
+    /// changes.
     KeepRandomPages,
-    /// As above, sector by sector: a page may be half old, half new.
+    /// Like `KeepRandomPages`, but per sector, so a page may be partly old and partly new.
     TearSectors,
-    /// As above, and sectors that were being written may hold garbage.
+    /// Like `TearSectors`, but sectors that were being written may also contain garbage.
     CorruptSectors,
-    /// All data survives, no unsynced directory entry does.
+    /// All file data survives, but all unsynced directory entries are lost.
     LoseDirectoryEntries,
 }
 
@@ -64,7 +64,7 @@ impl CrashMode {
     ];
 }
 
-/// A simulated machine. Clones are the same machine.
+/// A simulated machine. Clones refer to the same machine.
 #[derive(Clone, Debug)]
 pub struct SimEnv {
     machine: Arc<Mutex<Machine>>,
@@ -76,29 +76,30 @@ struct Machine {
     random: Prng,
     now: Duration,
     wall_clock: Duration,
-    /// I/O operations that changed something, so far.
+    /// The number of I/O operations so far that could change the disk.
     io_count: u64,
-    /// The I/O at which the machine stops.
+    /// The number of the I/O operation at which the machine stops.
     crash_at: Option<u64>,
     crashed: bool,
-    /// Successful or failed calls of `sync_data` and `sync_dir`, so far.
+    /// The number of `sync_data` and `sync_dir` calls so far, including failed ones.
     sync_count: u64,
-    /// The sync that fails with an I/O error.
+    /// The number of the sync that fails with an I/O error.
     fail_sync_at: Option<u64>,
-    /// From this sync on, the first one that breaks a promise fails.
+    /// Starting at this sync number, the first sync of a file that may hold acknowledged data
+    /// fails.
     break_promise_from: Option<u64>,
-    /// Whether it has.
+    /// Whether that sync has failed.
     has_broken_promise: bool,
-    /// Errors that calls are to fail with.
+    /// The injected faults.
     faults: Faults,
-    /// Counts lives; files opened in an earlier one are unusable.
+    /// The number of restarts. Files opened before the last restart are unusable.
     life: u64,
-    /// Directories locked in this life.
+    /// The directories locked since the last restart.
     locked: Vec<PathBuf>,
 }
 
 impl SimEnv {
-    /// A machine with an empty disk; everything random about it follows from the seed.
+    /// Creates a machine with an empty disk. The seed determines all its random behaviour.
     pub fn new(seed: u64) -> SimEnv {
         SimEnv {
             machine: Arc::new(Mutex::new(Machine {
@@ -120,12 +121,12 @@ impl SimEnv {
         }
     }
 
-    /// The machine as what everything above takes.
+    /// Returns the machine as a shared trait object.
     pub fn shared(&self) -> Arc<dyn Env> {
         Arc::new(self.clone())
     }
 
-    /// An independent machine in the same state. Files opened on this one stay this one's.
+    /// Returns an independent copy of the machine. Open files still refer to the original.
     pub fn duplicate(&self) -> SimEnv {
         let mut machine = self.machine.lock().clone();
         machine.locked.clear();
@@ -134,23 +135,24 @@ impl SimEnv {
         }
     }
 
-    /// I/O operations so far that could change the disk.
+    /// Returns the number of I/O operations so far that could change the disk.
     pub fn io_count(&self) -> u64 {
         self.machine.lock().io_count
     }
 
-    /// Stops the machine at the `n`-th I/O, counted from its creation as [`Self::io_count`] is.
+    /// Stops the machine at the `n`-th I/O operation since its creation, as counted by
+    /// [`Self::io_count`].
     pub fn crash_at(&self, n: u64) {
         self.machine.lock().crash_at = Some(n);
     }
 
-    /// Whether a crash point was reached: all I/O fails until [`Self::crash`].
+    /// Returns whether the crash point was reached. If so, all I/O fails until [`Self::crash`].
     pub fn is_stopped(&self) -> bool {
         self.machine.lock().crashed
     }
 
-    /// Crashes now and restarts the machine with what the mode leaves on the disk. The clocks go
-    /// on; locks are gone; files opened before fail for ever.
+    /// Crashes and restarts the machine, keeping the disk contents that `mode` preserves. The
+    /// clocks are unaffected, locks are released, and previously opened files fail permanently.
     pub fn crash(&self, mode: CrashMode) {
         let mut machine = self.machine.lock();
         let mut random = machine.random.fork();
@@ -164,67 +166,69 @@ impl SimEnv {
         machine.locked.clear();
     }
 
-    /// Syncs so far, of files and directories.
+    /// Returns the number of file and directory syncs so far.
     pub fn sync_count(&self) -> u64 {
         self.machine.lock().sync_count
     }
 
-    /// Lets the `n`-th sync, counted as [`Self::sync_count`] is, fail with an I/O error. What it
-    /// covered is lost for good, whatever later syncs say.
+    /// Makes the `n`-th sync, as counted by [`Self::sync_count`], fail with an I/O error. The data
+    /// it covered is lost even if later syncs succeed.
     pub fn fail_sync_at(&self, n: u64) {
         self.machine.lock().fail_sync_at = Some(n);
     }
 
-    /// As [`Self::fail_sync_at`], but spares files in which nothing was promised yet: those that were
-    /// never synced before, and those full of zeros. The first sync from the `n`-th on of any other
-    /// fails, and the process has to end.
+    /// Like [`Self::fail_sync_at`], but skips files that cannot hold acknowledged data: those never
+    /// synced before, and those that contain only zeros. From the `n`-th sync onwards, the first
+    /// sync of any other file fails, which must stop the process.
     pub fn break_promise_from(&self, n: u64) {
         let mut machine = self.machine.lock();
         machine.break_promise_from = Some(n);
         machine.has_broken_promise = false;
     }
 
-    /// Whether that sync has failed in this life.
+    /// Returns whether the sync selected by `break_promise_from` has failed since the last restart.
     pub fn has_broken_promise(&self) -> bool {
         self.machine.lock().has_broken_promise
     }
 
-    /// Limits the bytes of file contents that fit (`None`: no limit). Beyond: `StorageFull`.
+    /// Sets the capacity for file contents in bytes, or removes the limit with `None`. Writes
+    /// beyond it fail with `StorageFull`.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.machine.lock().disk.capacity = capacity;
     }
 
-    /// Lets calls fail as the fault says, from now on and over crashes.
+    /// Injects a fault, which stays active across crashes.
     pub fn inject(&self, fault: Fault) {
         self.machine.lock().faults.injected.push(fault);
     }
 
-    /// Ends all injected faults. Returns them as they stand, to be injected again.
+    /// Removes all injected faults, and returns them with their current state so that they can be
+    /// injected again.
     pub fn clear_faults(&self) -> Vec<Fault> {
         std::mem::take(&mut self.machine.lock().faults.injected)
     }
 
-    /// Calls of these kinds so far, whatever became of them.
+    /// Returns the number of calls of these kinds so far, including failed ones.
     pub fn calls(&self, calls: &[Call]) -> u64 {
         self.machine.lock().faults.count(calls)
     }
 
-    /// Moves the monotonic and the wall clock.
+    /// Advances the monotonic clock and the wall clock.
     pub fn advance(&self, by: Duration) {
         let mut machine = self.machine.lock();
         machine.now += by;
         machine.wall_clock += by;
     }
 
-    /// Sets the wall clock, backwards too.
+    /// Sets the wall clock, possibly to an earlier time.
     pub fn set_wall_clock(&self, to: Duration) {
         self.machine.lock().wall_clock = to;
     }
 
-    /// Inverts the bits of `mask` in one byte of a file: silent damage.
+    /// Simulates silent corruption by inverting the bits of `mask` in one byte of a file.
     ///
     /// # Errors
-    /// `NotFound` if there is no such file.
+    /// Returns `NotFound` if the file does not exist.
     pub fn flip(&self, path: &Path, offset: u64, mask: u8) -> io::Result<()> {
         let mut machine = self.machine.lock();
         let inode = machine.disk.find_file(path)?;
@@ -262,7 +266,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Begins a call, or fails it as a fault says.
+    /// Starts a call, failing it if the machine has stopped or a fault matches.
     fn enter(&mut self, call: Call, path: &Path) -> io::Result<()> {
         self.check(call, path)?;
         match self.faults.on_call(call) {
@@ -281,7 +285,8 @@ impl Machine {
         self.alter(call, path, f)
     }
 
-    /// Counts an I/O; at the crash point it still reaches the volatile cache, but no caller learns it.
+    /// Counts and performs an I/O operation. At the crash point it still reaches the volatile
+    /// cache, but returns an error.
     fn alter<T>(
         &mut self,
         call: Call,
@@ -295,7 +300,7 @@ impl Machine {
         result
     }
 
-    /// Counts a sync; at the crash point it has not happened.
+    /// Counts and performs a sync. At the crash point it has no effect.
     fn sync(
         &mut self,
         call: Call,
@@ -388,7 +393,7 @@ impl Env for SimEnv {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut machine = self.machine.lock();
         machine.enter(Call::OpenDir, path)?;
-        // Names are metadata: after an error they are as pending as before.
+        // Directory entries are metadata, so they stay pending after an error.
         machine.sync(
             Call::SyncDir,
             path,
@@ -487,7 +492,7 @@ impl File for SimFile {
             return Err(error(
                 io::ErrorKind::UnexpectedEof,
                 &self.path,
-                "ends before",
+                "unexpected end of file",
             ));
         }
         Ok(())
@@ -496,7 +501,7 @@ impl File for SimFile {
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let mut machine = self.machine(Call::Write)?;
         if let Err(error) = machine.enter(Call::Write, &self.path) {
-            // Some of it may have been written, as far as there is space.
+            // A failed write may still write a prefix, if there is space for it.
             let part = machine.faults.written_part(buf.len());
             self.write(&mut machine.disk, &buf[..part], offset).ok();
             return Err(error);

@@ -1,8 +1,8 @@
-//! The contents of one file as a disk with a volatile cache sees them.
+//! The contents of one file on a disk with a volatile cache.
 //!
-//! A file is its pages as every reader of the running process sees them, plus an *undo* list: for
-//! each page written since the last sync, what the disk really holds. A sync forgets the undo
-//! list; a crash decides, page by page or sector by sector, which of the two survives.
+//! A file consists of the pages that the running process sees, and an *undo* list with the on-disk
+//! contents of each page written since the last sync. A sync clears the undo list. A crash decides
+//! which of the two versions survives, per page or per sector.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,25 +12,25 @@ use crate::Prng;
 
 use super::CrashMode;
 
-/// Pages are written back as a whole, in any order.
+/// Page size in bytes. Pages are written back as a whole, in any order.
 pub(super) const PAGE: usize = 4096;
-/// Only a sector is written atomically.
+/// Sector size in bytes. Only a sector is written atomically.
 pub(super) const SECTOR: usize = 512;
 
-/// Shared by the copies of a machine and by the undo list until one of them writes it.
+/// A copy-on-write page, shared by copies of a machine and by the undo list.
 type Page = Arc<[u8; PAGE]>;
 
-/// Contents, volatile and durable, of one file. Pages that are not there read as zeros.
+/// The volatile and durable contents of one file. Missing pages read as zeros.
 #[derive(Clone, Default)]
 pub(super) struct Pages {
     len: u64,
     pages: BTreeMap<u64, Page>,
-    /// Length on the disk.
+    /// The file's length on disk.
     durable_len: u64,
-    /// What the disk holds of pages written since the last sync (`None`: zeros).
+    /// The on-disk contents of the pages written since the last sync. `None` means zeros.
     undo: BTreeMap<u64, Option<Page>>,
-    /// Pages whose write-back failed: the cache calls them clean, the disk never got them. A
-    /// later successful sync does not bring them back; only writing them again does.
+    /// Pages whose writeback failed: they are clean in the cache but never reached the disk. A
+    /// later successful sync does not persist them unless they are written again.
     lost: BTreeMap<u64, Option<Page>>,
 }
 
@@ -48,12 +48,12 @@ impl Pages {
         self.len
     }
 
-    /// Memory in use for contents, in bytes; what a capacity limit counts.
+    /// Returns the bytes allocated for contents, which count towards the capacity limit.
     pub(super) fn allocated(&self) -> u64 {
         (self.pages.len() * PAGE) as u64
     }
 
-    /// Bytes of new pages that a write would need.
+    /// Returns the bytes of new pages that a write would allocate.
     pub(super) fn growth(&self, offset: u64, len: usize) -> u64 {
         page_numbers(offset, len)
             .filter(|n| !self.pages.contains_key(n))
@@ -108,23 +108,24 @@ impl Pages {
         self.durable_len = self.len;
     }
 
-    /// Whether it was synced before and holds more than zeros.
+    /// Returns whether the file was synced before and contains non-zero data.
     pub(super) fn hold_promises(&self) -> bool {
         let is_written = |page: &Page| page.iter().any(|byte| *byte != 0);
         self.durable_len > 0 && self.pages.values().any(is_written)
     }
 
-    /// What a failed fsync leaves on Linux: pages marked clean that never reached the disk.
+    /// Models a failed fsync on Linux, which marks pages clean although they never reached the
+    /// disk.
     pub(super) fn fail_sync(&mut self) {
         for (number, old) in std::mem::take(&mut self.undo) {
             self.lost.entry(number).or_insert(old);
         }
     }
 
-    /// Turns the volatile state into what a crash leaves.
+    /// Replaces the volatile state with the state that survives a crash.
     pub(super) fn crash(&mut self, mode: CrashMode, random: &mut Prng) {
         if mode == CrashMode::KeepAll {
-            // The page cache outlives the process, and so does what it has not written back.
+            // The page cache outlives the process, including its dirty pages.
             return;
         }
         if mode == CrashMode::LoseDirectoryEntries {
@@ -154,7 +155,8 @@ impl Pages {
         self.durable_len = self.len;
     }
 
-    /// Inverts the bits of `mask` in one byte, on the disk and in the cache: silent damage.
+    /// Simulates silent corruption by inverting the bits of `mask` in one byte, both on disk and in
+    /// the cache.
     pub(super) fn flip(&mut self, offset: u64, mask: u8) {
         let at = offset as usize % PAGE;
         let number = offset / PAGE as u64;
@@ -164,7 +166,7 @@ impl Pages {
         }
     }
 
-    /// Saves what the disk holds of a page before its first change since the last sync.
+    /// Saves a page's on-disk contents before its first change since the last sync.
     fn remember(&mut self, number: u64) {
         let old = match self.lost.remove(&number) {
             Some(on_disk) => on_disk,
@@ -173,7 +175,7 @@ impl Pages {
         self.undo.entry(number).or_insert(old);
     }
 
-    /// A page to write into; zeros if it is not there yet.
+    /// Returns a page for writing, creating a zeroed one if it is missing.
     fn page_mut(&mut self, number: u64) -> &mut [u8; PAGE] {
         Arc::make_mut(self.pages.entry(number).or_insert_with(zeros))
     }
@@ -189,7 +191,8 @@ impl Pages {
         }
     }
 
-    /// Each sector of a dirty page is old or new by chance; with `corrupt` some are neither.
+    /// Randomly keeps the old or the new contents of each sector of a dirty page. With `corrupt`,
+    /// some sectors get garbage.
     fn tear(&mut self, number: u64, old: Option<Page>, random: &mut Prng, corrupt: bool) {
         let old = old.unwrap_or_else(zeros);
         let page = self.page_mut(number);
@@ -204,7 +207,7 @@ impl Pages {
         }
     }
 
-    /// Shortens to `len` (no-op when shorter already); bytes past it are zeros from now on.
+    /// Sets the length to `len` and clears the undo list. Any bytes beyond `len` are discarded.
     fn cut(&mut self, len: u64) {
         self.set_len(len);
         self.undo.clear();
