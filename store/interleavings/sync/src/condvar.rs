@@ -1,4 +1,4 @@
-//! `parking_lot::Condvar` on shuttle's.
+//! `parking_lot::Condvar`, implemented on shuttle's condition variable.
 
 use std::time::Duration;
 
@@ -6,21 +6,21 @@ use shuttle::sync;
 
 use crate::{Fault, MutexGuard, planted};
 
-/// As `parking_lot::Condvar`.
+/// A replacement for `parking_lot::Condvar`.
 #[derive(Debug, Default)]
 pub struct Condvar(sync::Condvar);
 
-/// Whether a wait ended by its limit.
+/// The result of a timed wait.
 #[derive(Clone, Copy, Debug)]
 pub struct WaitTimeoutResult(());
 
 impl Condvar {
-    /// Nobody waits.
+    /// Creates a condition variable.
     pub const fn new() -> Condvar {
         Condvar(sync::Condvar::new())
     }
 
-    /// Lets go of the lock until somebody wakes this thread.
+    /// Releases the lock until this thread is notified, then reacquires it.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         let held = guard.held.take().expect("who waits holds the lock");
         guard.held = Some(match self.0.wait(held) {
@@ -29,8 +29,8 @@ impl Condvar {
         });
     }
 
-    /// Lets go of the lock for a while. Nobody can say how many steps of the others a time is, so
-    /// it is over whenever the schedule comes back here.
+    /// Releases the lock, yields, and reacquires it. A duration cannot be mapped to a number of
+    /// scheduler steps, so the wait times out whenever this thread is next scheduled.
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, _: Duration) -> WaitTimeoutResult {
         drop(guard.held.take().expect("who waits holds the lock"));
         shuttle::thread::yield_now();
@@ -38,7 +38,7 @@ impl Condvar {
         WaitTimeoutResult(())
     }
 
-    /// Wakes everybody who waits.
+    /// Wakes all waiting threads.
     pub fn notify_all(&self) {
         if !planted(Fault::WakesAreLost) {
             self.0.notify_all();
@@ -47,7 +47,7 @@ impl Condvar {
 }
 
 impl WaitTimeoutResult {
-    /// Always true.
+    /// Returns `true`, because every timed wait times out.
     pub fn timed_out(&self) -> bool {
         true
     }

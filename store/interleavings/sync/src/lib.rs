@@ -1,20 +1,20 @@
-//! What `tinykv-sync` has, on shuttle: every lock, swap, atomic and wait is a point at which the
-//! schedule of a test may let another thread go on, and a test runs under many schedules. For tests
-//! alone; nothing of it works outside of [`explore`].
+//! The API of `tinykv-sync`, implemented on shuttle. Every lock, swap, atomic operation and wait is
+//! a point at which the scheduler may switch threads, and each test runs under many schedules. This
+//! crate is only for tests, and works only inside [`explore`].
 //!
-//! # What it sees, and what not
+//! # Coverage
 //!
-//! It sees the locks of the tree, its super version and memtables, and the queue of the standalone
-//! store. It does not see into the skip list, the block cache, the log and the simulated disk:
-//! those take their steps whole. Atomics are sequentially consistent here, whatever their ordering
-//! says; that what the product asks for is enough only real threads can show (`threads.rs`).
+//! The scheduler controls the tree's locks, super version and memtables, and the standalone store's
+//! queue. Operations on the skip list, the block cache, the log and the simulated disk run as
+//! single steps. Atomics are sequentially consistent here regardless of their ordering, so only
+//! real threads can show that the product's orderings are sufficient (`threads.rs`).
 //!
-//! Waits with a limit always reach it: time passes as the schedule likes.
+//! Timed waits always time out, at a point that the schedule chooses.
 //!
-//! # Seeing that it would find a mistake
+//! # Checking that the tests detect bugs
 //!
-//! [`explore_with`] plants a [`Fault`] into the primitives, which is what the code would be if it
-//! forgot them; each test then has to fail.
+//! [`explore_with`] injects a [`Fault`] into the primitives, which models code that omits a lock or
+//! a notification. Each test must then fail.
 
 mod condvar;
 mod mutex;
@@ -33,17 +33,18 @@ pub use shuttle::sync::atomic;
 pub use shuttle::thread;
 pub use swap::ArcSwap;
 
-/// A mistake in the use of the primitives.
+/// An injected bug in the use of the primitives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Locks that hold no data, so whose only use is to exclude, exclude nobody.
+    /// Locks that hold no data, and so serve only for mutual exclusion, have no effect.
     EmptyLocksExcludeNobody,
-    /// Who is to be woken is not.
+    /// Notifications of condition variables are lost.
     WakesAreLost,
 }
 
 thread_local! {
-    /// Shuttle's threads all run on the thread of the test.
+    /// The injected fault. A thread-local works because all of shuttle's threads run on the test's
+    /// thread.
     static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
 }
 
@@ -51,24 +52,25 @@ pub(crate) fn planted(fault: Fault) -> bool {
     PLANTED.get() == Some(fault)
 }
 
-/// Steps after which a schedule counts as one that never ends.
+/// Number of steps after which a schedule counts as non-terminating.
 const STEPS_MAX: usize = 1_000_000;
-/// Merging and the codecs are not shy of the stack.
+/// Stack size of a thread, in bytes. Merging and the codecs use a lot of stack.
 const STACK_BYTES: usize = 1 << 20;
-/// Of the schedules this part changes threads at few places, chosen by chance (PCT), which finds
-/// what needs an exact but short order; the others change at any.
+/// One in `PCT_PART` schedules switches threads at only a few random points (PCT), which finds bugs
+/// that need a short but exact ordering. The others may switch at any point.
 const PCT_PART: usize = 3;
 const PCT_CHANGES: usize = 3;
 
-/// How many schedules to run: so many, times the environment's `TINYKV_CASES`.
+/// Returns the number of schedules to run: `ordinary` multiplied by the `TINYKV_CASES` environment
+/// variable.
 pub fn schedules(ordinary: usize) -> usize {
     let factor = std::env::var("TINYKV_CASES").ok();
     let factor = factor.and_then(|factor| factor.parse().ok());
     ordinary * factor.unwrap_or(1).max(1)
 }
 
-/// Runs a test under so many schedules, the same ones each time; panics with the schedule's name
-/// under the first that fails.
+/// Runs a test under `schedules` deterministic schedules. Panics at the first one that fails, and
+/// prints that schedule.
 pub fn explore(name: &str, schedules: usize, test: impl Fn() + Send + Sync + Clone + 'static) {
     #[expect(clippy::disallowed_methods, reason = "only says how long it took")]
     let begin = Instant::now();
@@ -81,7 +83,7 @@ pub fn explore(name: &str, schedules: usize, test: impl Fn() + Send + Sync + Clo
     eprintln!("{name}: {ran} schedules in {:?}", begin.elapsed());
 }
 
-/// As [`explore`], with a mistake planted; whether a schedule found it.
+/// Like [`explore`], but with an injected fault. Returns whether any schedule detected it.
 pub fn explore_with(
     fault: Fault,
     name: &str,

@@ -1,4 +1,4 @@
-//! `parking_lot::Mutex` on shuttle's.
+//! `parking_lot::Mutex`, implemented on shuttle's mutex.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -8,24 +8,25 @@ use shuttle::sync;
 
 use crate::{Fault, planted};
 
-/// As `parking_lot::Mutex`: no poison.
+/// A replacement for `parking_lot::Mutex`, without poisoning.
 #[derive(Default)]
 pub struct Mutex<T>(sync::Mutex<T>);
 
-/// Lets go of the lock when dropped.
+/// A guard that releases the lock when dropped.
 pub struct MutexGuard<'a, T> {
     pub(crate) mutex: &'a Mutex<T>,
-    /// `None` while its thread waits for a wake, and for a lock that excludes nobody.
+    /// The inner guard. It is `None` during a wait on a condition variable, and for a lock disabled
+    /// by a fault.
     pub(crate) held: Option<sync::MutexGuard<'a, T>>,
 }
 
 impl<T> Mutex<T> {
-    /// A free lock around a value.
+    /// Creates an unlocked mutex.
     pub const fn new(value: T) -> Mutex<T> {
         Mutex(sync::Mutex::new(value))
     }
 
-    /// Waits until it is free.
+    /// Acquires the lock, blocking until it is free.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         let excludes = size_of::<T>() > 0 || !planted(Fault::EmptyLocksExcludeNobody);
         MutexGuard {
@@ -50,7 +51,8 @@ impl<T> Deref for MutexGuard<'_, T> {
             Some(held) => held,
             None => {
                 assert_eq!(size_of::<T>(), 0, "only such a lock excludes nobody");
-                // SAFETY: a value without bytes is anywhere, and the lock does hold one.
+                // SAFETY: a zero-sized value is valid at a dangling address, and the lock does hold
+                // one.
                 unsafe { NonNull::dangling().as_ref() }
             }
         }

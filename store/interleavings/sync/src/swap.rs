@@ -1,33 +1,35 @@
-//! `arc_swap::ArcSwap` on a lock of shuttle's that is held for a pointer's time.
+//! `arc_swap::ArcSwap`, implemented on a shuttle mutex that is held only to copy or replace the
+//! pointer.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::Mutex;
 
-/// As `arc_swap::ArcSwap`; each load and each store is one step.
+/// A replacement for `arc_swap::ArcSwap`. Each load and each store is one step.
 pub struct ArcSwap<T>(Mutex<Arc<T>>);
 
 impl<T> ArcSwap<T> {
-    /// Holds a value.
+    /// Creates a cell that holds `value`.
     pub fn from_pointee(value: T) -> ArcSwap<T> {
         ArcSwap(Mutex::new(Arc::new(value)))
     }
 
-    /// What it holds now.
+    /// Returns the current value.
     pub fn load(&self) -> Arc<T> {
         self.load_full()
     }
 
-    /// What it holds now.
+    /// Returns the current value.
     pub fn load_full(&self) -> Arc<T> {
         self.0.lock().clone()
     }
 
-    /// Replaces what it holds.
+    /// Replaces the current value.
     pub fn store(&self, value: Arc<T>) {
         let before = std::mem::replace(&mut *self.0.lock(), value);
-        // After the lock: whatever goes with the old value may have steps of its own.
+        // Drop the old value outside the lock, because its destructor may contain scheduling
+        // points.
         drop(before);
     }
 }

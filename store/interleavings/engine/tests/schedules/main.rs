@@ -102,7 +102,7 @@ fn done<T>(threads: Vec<thread::JoinHandle<T>>) -> Vec<T> {
     done.map(|t| t.join().expect("no thread fails")).collect()
 }
 
-/// After a restart every writer has just what it was told.
+/// Checks that, after a restart, each writer's keys hold exactly its last acknowledged write.
 fn check_reopened(env: &Arc<dyn Env>, reached: &[u8]) {
     let store = open(env, 0);
     for (writer, &reached) in (0..).zip(reached) {

@@ -43,7 +43,7 @@ fn options() -> LsmOptions {
     }
 }
 
-/// A tree and how far each writer was told it had come.
+/// A tree, and the last acknowledged round of each writer.
 struct Shared {
     lsm: Lsm,
     env: Arc<dyn Env>,
@@ -151,7 +151,8 @@ impl Shared {
         self.acknowledged[writer as usize].load(Ordering::SeqCst)
     }
 
-    /// All of it, now and after a restart, and no file that nobody names.
+    /// Checks that all writes are present before and after a restart, and that no unreferenced file
+    /// remains.
     fn check_end(self: Arc<Shared>, writers: &[u64]) {
         self.lsm.flush().expect("flush");
         self.lsm.settle().expect("settle");
@@ -201,8 +202,8 @@ fn note(test: &str, schedules: usize) {
     ledger::append_if_asked("lsm_schedules", &figures).expect("ledger");
 }
 
-/// Two writers, who rotate when a memtable is full, somebody who rotates when it is not, two who do
-/// what is due, and a reader.
+/// Runs two writers that rotate full memtables, one thread that rotates early, two workers and a
+/// reader.
 fn everything_moves() {
     let shared = shared();
     join([
@@ -253,7 +254,7 @@ fn an_ingest_beside_writers_is_whole() {
     note("an_ingest_beside_writers_is_whole", count);
 }
 
-/// Whoever flushes waits for the flush of another one.
+/// A caller of `flush` waits for another thread's flush.
 fn flushes_at_once() {
     let shared = shared();
     let flush = |s: &Shared| {
@@ -340,8 +341,8 @@ fn a_compaction_in_parts_ends_once() {
     note("a_compaction_in_parts_ends_once", count);
 }
 
-/// A lone table is moved into the next level as it is, while others look for work: who plans locks
-/// what is under way, then how far each compaction is.
+/// A single table is moved to the next level while other threads plan jobs. Planning locks the jobs
+/// first, and then each compaction's progress.
 fn moves_beside_plans() {
     let env = SimEnv::new(1).shared();
     let options = LsmOptions {
