@@ -1,17 +1,17 @@
-//! A decoder under test; part of each crate that has some.
+//! The fuzz target type, included by each crate that has targets.
 
 /// A decoder under test.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Also the name of its corpus.
+    /// The name of the target and of its corpus.
     pub name: &'static str,
-    /// Panics if the decoder is wrong about these bytes.
+    /// Runs the decoder, and panics if it mishandles the input.
     pub run: fn(&[u8]),
-    /// Something that it takes, to begin with.
+    /// Returns a valid input to start from.
     pub seed: fn() -> Vec<u8>,
 }
 
-/// What the ordinary tests do with a target: everything in its corpus, and its seed with damage.
+/// Runs a target on its whole corpus and on random mutations of its seed, for the ordinary tests.
 #[cfg(test)]
 pub(crate) fn replay(target: &Target) {
     use std::path::Path;

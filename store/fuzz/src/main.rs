@@ -1,14 +1,15 @@
-//! libFuzzer over everything that decodes what stands in the files of a store, or what strangers send.
+//! libFuzzer targets for the decoders of a store's files and of unauthenticated network input.
 //!
-//! `./run TARGET SECONDS` (in this folder) builds it and runs one target on its corpus; the ordinary
-//! tests of `tinykv-wal` and `tinykv-lsm` replay the corpora. `TINYKV_FUZZ_TARGET` names the target,
-//! `TINYKV_FUZZ_SEED` a file to write its seed to.
+//! `./run TARGET SECONDS` (in this folder) builds the fuzzer and runs one target on its corpus. The
+//! ordinary tests of `tinykv-wal` and `tinykv-lsm` replay the corpora. `TINYKV_FUZZ_TARGET` selects
+//! the target, and `TINYKV_FUZZ_SEED` names a file to write its seed input to.
 
 #![no_main]
 
 mod strangers;
 
-// By path: their crates would bring the whole network stack into this build.
+// These modules are included by path, because their crates would add the whole network stack to
+// this build.
 #[path = "../../../proto/tls/src/certificate.rs"]
 mod certificate;
 #[path = "../../redis/src/inline.rs"]
@@ -22,7 +23,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 
-/// A target's name, what runs it, and its seed.
+/// A target's name, entry point and seed input.
 type Target = (&'static str, fn(&[u8]), fn() -> Vec<u8>);
 
 fn targets() -> Vec<Target> {
@@ -34,7 +35,7 @@ fn targets() -> Vec<Target> {
         .collect()
 }
 
-/// The decoder asked for.
+/// The entry point of the selected target.
 static RUN: LazyLock<fn(&[u8])> = LazyLock::new(|| {
     let wanted = std::env::var("TINYKV_FUZZ_TARGET").unwrap_or_default();
     let Some((_, run, seed)) = targets().into_iter().find(|(name, ..)| *name == wanted) else {

@@ -1,4 +1,4 @@
-//! The parsers that see a stranger's bytes before any identity is known.
+//! Fuzz targets for the parsers that handle input before authentication.
 
 use tinykv_access::{Login, Policy, SECRET_BYTES_MAX};
 
@@ -13,11 +13,11 @@ pub(crate) const TARGETS: [Target; 3] = [
     ("login", login, || {
         format!("Bearer {}", Login::token("user", &[1; 32])).into_bytes()
     }),
-    // Its corpus has real certificates.
+    // The seed is minimal because the corpus contains real certificates.
     ("certificate", certificate, || vec![0x30, 0]),
 ];
 
-/// The commands are the same wherever the bytes are cut.
+/// Checks that the parsed commands do not depend on how the input is split into chunks.
 fn resp(bytes: &[u8]) {
     let split = |size: usize| {
         let (mut splitter, mut found) = (Splitter::default(), Vec::new());
@@ -47,7 +47,7 @@ fn login(bytes: &[u8]) {
     }
 }
 
-/// A name, and the mark of a process, stand in the certificate letter for letter.
+/// Checks that a parsed name and process marker appear verbatim in the certificate.
 fn certificate(bytes: &[u8]) {
     let has =
         |text: &str| text.is_empty() || bytes.windows(text.len()).any(|it| it == text.as_bytes());
