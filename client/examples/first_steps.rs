@@ -1,4 +1,4 @@
-//! The first steps of a program, beside `tinykv-ctl playground`: values, a counter, a scan.
+//! A first program to run against `tinykv-ctl playground`: values, a counter and a scan.
 
 use std::error::Error;
 
@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Values, a counter, a scan.
+/// Stores and reads values, increments a counter, and scans a prefix.
 pub async fn first_steps(client: &RawClient) -> Result<(), tinykv_client::Error> {
     client.put("fruit/apple", "red").await?;
     client.put("fruit/banana", "yellow").await?;

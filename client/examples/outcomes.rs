@@ -1,4 +1,4 @@
-//! What became of a write: done, certainly not done, or nobody can tell.
+//! The three outcomes of a write: applied, definitely not applied, or undetermined.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Stores an order under a number that nobody else writes, so that writing it twice does no harm.
+/// Stores an order under a number that no other client writes, so retrying is harmless.
 pub async fn store_order(client: &RawClient, number: u64, order: &str) -> Result<(), Error> {
     let put = || client.put(format!("order/{number}"), order.to_owned());
     let mut stored = put().await;
@@ -29,7 +29,7 @@ pub async fn store_order(client: &RawClient, number: u64, order: &str) -> Result
         if !stored.as_ref().is_err_and(Error::is_undetermined) {
             break;
         }
-        // Only success settles it: a second write that is refused says nothing about the first.
+        // Only success is conclusive: a rejected retry proves nothing about the first write.
         if put().await.is_ok() {
             stored = Ok(());
         }

@@ -1,4 +1,4 @@
-//! Transactions: a transfer, a counter that many raise at the same time, and a look at the past.
+//! Transactions: a transfer, a concurrently incremented counter, and a historical read.
 
 use std::error::Error;
 use std::time::Duration;
@@ -23,13 +23,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("bob has {:?}", client.get("account/bob").await?);
     println!("visit number {}", count_visit(&client).await?);
 
-    // Everything as it was ten minutes ago: accounts that are younger are missing.
+    // A snapshot from ten minutes ago. Accounts created since then are missing.
     let past = client.snapshot_ago(Duration::from_secs(600)).await?;
     println!("bob had {:?}", past.get("account/bob").await?);
     Ok(())
 }
 
-/// Moves money from one account to another, wherever they lie.
+/// Moves money from one account to another, even across regions.
 pub async fn transfer(
     client: &TransactionClient,
     from: &'static str,
@@ -49,7 +49,7 @@ pub async fn transfer(
     transfer.await
 }
 
-/// Counts a visit. If another one is counted at the same time, the transaction runs again.
+/// Counts a visit. The transaction is retried if it conflicts with another visit.
 pub async fn count_visit(client: &TransactionClient) -> Result<i64, TransactionError> {
     let visit = client.transaction(async |transaction| {
         let visits = number(&transaction, "visits").await? + 1;
@@ -59,7 +59,7 @@ pub async fn count_visit(client: &TransactionClient) -> Result<i64, TransactionE
     visit.await
 }
 
-/// A number that is stored as text; 0 if there is none.
+/// Reads a number stored as text; a missing key counts as 0.
 async fn number(transaction: &Transaction, key: &'static str) -> Result<i64, TransactionError> {
     let value = transaction.get(key).await?.unwrap_or_default();
     match String::from_utf8_lossy(&value).as_ref() {

@@ -1,4 +1,4 @@
-//! The client without async: every call waits for its result.
+//! The client without async: every call blocks until its result is ready.
 
 use std::error::Error;
 
