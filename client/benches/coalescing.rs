@@ -5,13 +5,15 @@
 //! $ cargo bench -p tinykv-client
 //! ```
 
-#[path = "../tests/raw_client/fake/mod.rs"]
-#[expect(dead_code, reason = "the tests use more of it")]
-mod fake;
+#[path = "../tests/raw_client"]
+mod raw_client {
+    #[expect(dead_code, reason = "the tests use more of it")]
+    pub(crate) mod fake;
+}
 
 use std::time::Duration;
 
-use fake::Fake;
+use raw_client::fake::Fake;
 use tinykv_client::RawClient;
 use tokio::time::Instant;
 

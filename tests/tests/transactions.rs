@@ -8,7 +8,7 @@ mod raw;
 mod reads;
 
 #[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
-#[path = "../../../client/examples/transactions.rs"]
+#[path = "../../client/examples/transactions.rs"]
 mod example;
 
 use std::time::Duration;
