@@ -11,9 +11,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tinykv_node::handle::NodeHandle;
-use tinykv_node::metrics;
 use tinykv_node::pages::{self, Health};
 use tinykv_node::process::Stop;
+use tinykv_node::scrape;
 use tinykv_node::server::Listener;
 use tinykv_node::spawn::Fatal;
 use tinykv_tls::Credentials;
@@ -45,7 +45,7 @@ pub(crate) fn router(
     leader: ToLeader,
 ) -> Router {
     let mut registry = Registry::default();
-    metrics::register(&mut registry, node);
+    scrape::register(&mut registry, node);
     listener.register(&mut registry);
     registry.register_collector(Box::new(Figures {
         leader_loop: Arc::clone(leader_loop),

@@ -9,13 +9,13 @@ use tinykv_node::clones::{Clones, Parent};
 use tinykv_node::descriptors;
 use tinykv_node::failure::Failure;
 use tinykv_node::identity::{DataDir, Identity, Role};
-use tinykv_node::memory::Shares;
+use tinykv_node::memory::{DECODE_BYTES_MAX, Shares};
 use tinykv_node::node::{Node, NodeParts};
-use tinykv_node::options::NodeOptions;
+use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::process::Stop;
 use tinykv_node::reachable::warn_if_chosen;
 use tinykv_node::security::{FOLLOW_INTERVAL, Guard};
-use tinykv_node::server::{self, DECODE_BYTES_MAX, Listener};
+use tinykv_node::server::{self, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
@@ -95,7 +95,7 @@ impl Member {
         }
         let memory = Shares::find(args.common.memory.map(|size| size.0))?;
         let mut options = EngineOptions::default();
-        memory.limit_engine(&mut options);
+        limit_engine(&memory, &mut options);
         options.lsm.open_tables_max = descriptors::shares().tables;
         let storage = Storage::open(&dir, options)?;
         let state = SharedState::default();
@@ -107,10 +107,13 @@ impl Member {
         let node = Node::start(NodeParts {
             dir,
             storage,
-            options: memory.limit_node(NodeOptions {
-                shards: 1,
-                ..NodeOptions::default()
-            }),
+            options: limit_node(
+                &memory,
+                NodeOptions {
+                    shards: 1,
+                    ..NodeOptions::default()
+                },
+            ),
             shard: ShardConfig::new(StoreId(identity.member_id), env.random_u64()),
             factory: Arc::new(move |_| Machine::new(seen_by_machine.clone())),
             resolver: Arc::new(MemberResolver {

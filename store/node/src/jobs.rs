@@ -13,8 +13,8 @@ use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    Check, Destroy, EntryFetch, Event, InstallError, SnapshotHandle, SnapshotInstall, SnapshotSend,
-    StateMachine, ValueFetch,
+    Check, Destroy, EntryFetch, Event, InstallError, ReadError, SnapshotHandle, SnapshotInstall,
+    SnapshotSend, StateMachine, ValueFetch,
 };
 
 use crate::checksum::{Checksums, NotSummed, Summing};
@@ -23,7 +23,6 @@ use crate::fatal_errors::{FatalErrors, will_pass};
 use crate::inbox::Inbox;
 use crate::install::{self, Ingestion};
 use crate::pool::{Pool, Turn};
-use crate::shard_thread::read_error;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
 /// Number of attempts after which an error other than a lack of resources counts as permanent.
@@ -230,6 +229,11 @@ fn ingestion<S: StateMachine>(install: &SnapshotInstall) -> Ingestion<'_> {
         drop: &install.drop,
         handle: install.handle,
     }
+}
+
+/// Converts an error of the log or the engine for a shard.
+pub(crate) fn read_error(error: impl std::fmt::Display) -> ReadError {
+    ReadError(error.to_string())
 }
 
 #[cfg(test)]

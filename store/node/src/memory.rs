@@ -11,15 +11,14 @@ mod limit;
 
 use std::fmt;
 
-use tinykv_engine::EngineOptions;
-
 use crate::failure::Failure;
-use crate::options::NodeOptions;
-use crate::server::DECODE_BYTES_MAX;
 
 pub(crate) use guard::resident_bytes;
 pub use guard::{Memory, Room};
 pub use limit::system_budget;
+
+/// The message size limit that services should configure: the largest value plus overhead.
+pub const DECODE_BYTES_MAX: usize = 16 << 20;
 
 /// The smallest budget with which a store can serve every valid request, in bytes.
 pub const BUDGET_MIN: u64 = 96 << 20;
@@ -112,22 +111,6 @@ impl Shares {
         let share = usize::try_from(self.budget / 16).unwrap_or(usize::MAX);
         share.clamp(DECODE_BYTES_MAX, 4 * DECODE_BYTES_MAX)
     }
-
-    /// Applies the cache and memtable shares to the engine's options.
-    pub fn limit_engine(&self, options: &mut EngineOptions) {
-        options.lsm.cache_bytes_max = self.cache;
-        options.lsm.memtable_bytes_max = self.memtable;
-        options.lsm.immutable_memtables_max = MEMTABLES as usize - 1;
-    }
-
-    /// Applies the log queue's share to the node's options.
-    #[must_use]
-    pub fn limit_node(&self, options: NodeOptions) -> NodeOptions {
-        NodeOptions {
-            log_queue_bytes_max: usize::try_from(self.log_queue).unwrap_or(usize::MAX),
-            ..options
-        }
-    }
 }
 
 impl fmt::Display for Shares {
@@ -176,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_fit_the_budget_and_make_valid_options() {
+    fn shares_fit_the_budget() {
         for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
             let shares = Shares::of(mib << 20);
             let memtables = shares.memtable * MEMTABLES;
@@ -186,11 +169,6 @@ mod tests {
             let full = BASE + shares.cache / 4 * 5 + 2 * shares.memtable;
             let short = Memory::new(&shares).short_from();
             assert!(full < short, "{mib} MiB: {shares:?}");
-            let mut options = EngineOptions::default();
-            shares.limit_engine(&mut options);
-            options.validate().expect("valid");
-            let node = shares.limit_node(NodeOptions::default());
-            assert_eq!(node.validate(), Ok(()), "{mib} MiB");
         }
     }
 }

@@ -6,10 +6,9 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_raft::{GroupId, PeerId};
+use tinykv_raft::GroupId;
 use tinykv_replica::{
-    Event, LsmReader, Observed, RangeOwners, RegionChange, Shard, ShardConfig, StateMachine,
-    StoreId, recover_beside,
+    Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId, recover_beside,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -19,6 +18,7 @@ use crate::directory::Directory;
 use crate::failure::Failure;
 use crate::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::handle::{Inner, NodeHandle};
+use crate::hooks::Hooks;
 use crate::identity::{DataDir, Identity};
 use crate::jobs::Jobs;
 use crate::maintenance::{Maintenance, MaintenanceParts};
@@ -42,27 +42,6 @@ const TASKS_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Interval at which leadership transfers are requested during shutdown.
 const EVICT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Callbacks for a node's events. They run on a shard's thread and must not block.
-pub trait Hooks: Send + Sync + 'static {
-    /// Called when a local region is created, changed or removed, or gets a new leader. The
-    /// directory already reflects the change.
-    fn region_changed(&self, _change: &RegionChange) {}
-
-    /// Called with the effects of an applied entry, if observation is enabled on the shards.
-    fn observed(&self, _observed: &Observed) {}
-
-    /// Returns whether [`Hooks::observed`] should currently receive all writes.
-    fn wants_writes(&self) -> bool {
-        false
-    }
-
-    /// Called when a replica is found to be damaged and stops participating in its group.
-    fn damaged(&self, _group: GroupId, _peer: PeerId) {}
-}
-
-/// Hooks that ignore all events.
-impl Hooks for () {}
 
 /// The inputs for starting a node.
 pub struct NodeParts<S: StateMachine> {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use tinykv_engine::EngineOptions;
+
 use crate::failure::Failure;
+use crate::memory::{MEMTABLES, Shares};
 
 /// Settings of a [`crate::node::Node`]. Values that operators should not tune are constants in the
 /// modules that use them.
@@ -74,6 +77,39 @@ impl NodeOptions {
         match rules.iter().find(|(holds, _)| !holds) {
             None => Ok(()),
             Some((_, sentence)) => Err(Failure::configuration(sentence)),
+        }
+    }
+}
+
+/// Applies the cache and memtable shares of the memory budget to the engine's options.
+pub fn limit_engine(shares: &Shares, options: &mut EngineOptions) {
+    options.lsm.cache_bytes_max = shares.cache;
+    options.lsm.memtable_bytes_max = shares.memtable;
+    options.lsm.immutable_memtables_max = MEMTABLES as usize - 1;
+}
+
+/// Applies the log queue's share of the memory budget to the node's options.
+#[must_use]
+pub fn limit_node(shares: &Shares, options: NodeOptions) -> NodeOptions {
+    NodeOptions {
+        log_queue_bytes_max: usize::try_from(shares.log_queue).unwrap_or(usize::MAX),
+        ..options
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_budget_makes_valid_options() {
+        for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
+            let shares = Shares::of(mib << 20);
+            let mut options = EngineOptions::default();
+            limit_engine(&shares, &mut options);
+            options.validate().expect("valid");
+            let node = limit_node(&shares, NodeOptions::default());
+            assert_eq!(node.validate(), Ok(()), "{mib} MiB");
         }
     }
 }

@@ -24,9 +24,6 @@ use crate::failure::Failure;
 use crate::memory::{self, Memory};
 use crate::security::Guard;
 
-/// The message size limit that services should configure: the largest value plus overhead.
-pub const DECODE_BYTES_MAX: usize = 16 << 20;
-
 /// Maximum number of open streams per connection. Further streams wait at the client.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 /// Flow-control window of one connection in bytes, unless the memory budget is small. A stream gets

@@ -9,17 +9,16 @@ use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_raft::{GroupId, StepError};
 use tinykv_replica::{
-    DropReason, Effect, Effects, Event, LsmReader, ReadError, Refusal, RegionChange, Shard,
-    StateMachine,
+    DropReason, Effect, Effects, Event, LsmReader, Refusal, RegionChange, Shard, StateMachine,
 };
 use tokio::sync::watch;
 
 use crate::directory::Directory;
 use crate::fatal_errors::{FatalErrors, wait_for_shortage};
+use crate::hooks::Hooks;
 use crate::inbox::{Inbox, Item};
 use crate::jobs::Jobs;
 use crate::metrics::NodeMetrics;
-use crate::node::Hooks;
 use crate::pool::PoolWatch;
 use crate::shard_health::ShardHealth;
 use crate::shard_map::ShardMap;
@@ -271,8 +270,4 @@ fn reason(reason: &DropReason) -> &'static str {
             StepError::CommittedConflict { .. } => "committed_conflict",
         },
     }
-}
-
-pub(crate) fn read_error(error: impl std::fmt::Display) -> ReadError {
-    ReadError(error.to_string())
 }

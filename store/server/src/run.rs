@@ -18,11 +18,11 @@ use tinykv_node::failure::Failure;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::identity::{DataDir, Identity, Role};
 use tinykv_node::memory::{self, Memory};
-use tinykv_node::metrics;
 use tinykv_node::node::{Node, NodeParts};
-use tinykv_node::options::NodeOptions;
+use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::pages::{self, Health};
 use tinykv_node::process::{self, Stop};
+use tinykv_node::scrape;
 use tinykv_node::security::Guard;
 use tinykv_node::server::{self, Listener};
 use tinykv_node::spawn::{Fatal, Tasks};
@@ -228,7 +228,7 @@ impl Store {
             .add_service(health_service);
         let load_splits = load_split::Figures::default();
         let mut registry = Registry::default();
-        metrics::register(&mut registry, &node.handle());
+        scrape::register(&mut registry, &node.handle());
         listeners.grpc.register(&mut registry);
         memory.register(&mut registry);
         calls.register(&mut registry);
@@ -363,15 +363,18 @@ fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOption
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let rate = &mut options.lsm.compaction_bytes_per_second_min;
     *rate = (*rate).min(processors as u64 * UNHURRIED_BYTES_PER_PROCESSOR);
-    shares.limit_engine(&mut options);
+    limit_engine(shares, &mut options);
     options
 }
 
 fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
-    shares.limit_node(NodeOptions {
-        lease_reads: settings.lease_reads == Switch::On,
-        ..NodeOptions::default()
-    })
+    limit_node(
+        shares,
+        NodeOptions {
+            lease_reads: settings.lease_reads == Switch::On,
+            ..NodeOptions::default()
+        },
+    )
 }
 
 fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use tinykv_node::node::Hooks;
+use tinykv_node::hooks::Hooks;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Observed, RegionChange};
 use tokio::sync::Notify;

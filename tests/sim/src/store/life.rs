@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tinykv_env::SimEnv;
 use tinykv_node::failure::Failure;
+use tinykv_node::hooks::Hooks;
 use tinykv_node::identity::{DataDir, Role};
 use tinykv_node::leader_priority::Shortage;
 use tinykv_node::memory::{Memory, Shares};
-use tinykv_node::node::Hooks;
 use tinykv_node::process::Stop;
 use tinykv_node::slowness::Latencies;
 use tinykv_node::spawn::Fatal;

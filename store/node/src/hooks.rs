@@ -1,0 +1,25 @@
+//! Callbacks by which a process learns of its node's events.
+
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{Observed, RegionChange};
+
+/// Callbacks for a node's events. They run on a shard's thread and must not block.
+pub trait Hooks: Send + Sync + 'static {
+    /// Called when a local region is created, changed or removed, or gets a new leader. The
+    /// directory already reflects the change.
+    fn region_changed(&self, _change: &RegionChange) {}
+
+    /// Called with the effects of an applied entry, if observation is enabled on the shards.
+    fn observed(&self, _observed: &Observed) {}
+
+    /// Returns whether [`Hooks::observed`] should currently receive all writes.
+    fn wants_writes(&self) -> bool {
+        false
+    }
+
+    /// Called when a replica is found to be damaged and stops participating in its group.
+    fn damaged(&self, _group: GroupId, _peer: PeerId) {}
+}
+
+/// Hooks that ignore all events.
+impl Hooks for () {}

@@ -1,0 +1,171 @@
+//! Registers a node's metrics for `/metrics`, and reads those that are stored elsewhere at each scrape.
+
+mod engine;
+mod process;
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeMetric,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use tinykv_replica::StateMachine;
+
+use crate::handle::{NodeFigures, NodeHandle};
+use crate::logging;
+
+/// Registers all metrics of a node.
+pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) {
+    let metrics = node.metrics();
+    registry.register(
+        "tinykv_log_sync_seconds",
+        "Time of a write and sync of the log",
+        metrics.log_sync_seconds.clone(),
+    );
+    registry.register(
+        "tinykv_log_batch_bytes",
+        "Bytes of records in a write of the log",
+        metrics.log_batch_bytes.clone(),
+    );
+    registry.register(
+        "tinykv_shard_run_seconds",
+        "Time of a run of a shard",
+        metrics.shard_run_seconds.clone(),
+    );
+    registry.register(
+        "tinykv_damaged_regions",
+        "Replicas that are damaged, take no part, and have yet to be replaced",
+        metrics.damaged_regions.clone(),
+    );
+    registry.register(
+        "tinykv_raft_messages_unprocessed",
+        "Raft messages that a shard did not process, by reason",
+        metrics.unprocessed.clone(),
+    );
+    registry.register(
+        "tinykv_peer_refused",
+        "Streams, frames and messages of other processes that were rejected, by reason",
+        metrics.refused.clone(),
+    );
+    registry.register(
+        "tinykv_peer_heartbeats",
+        "Heartbeats between processes that share sleeping regions, by direction",
+        metrics.heartbeats.clone(),
+    );
+    registry.register_collector(Box::new(NodeCollector { node: node.clone() }));
+    registry.register_collector(Box::new(process::ProcessCollector));
+}
+
+/// A collector that reads the node's current state at each scrape.
+struct NodeCollector<S: StateMachine> {
+    node: NodeHandle<S>,
+}
+
+impl<S: StateMachine> fmt::Debug for NodeCollector<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeCollector")
+    }
+}
+
+impl<S: StateMachine> Collector for NodeCollector<S> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let figures = self.node.figures();
+        let directory = self.node.directory();
+        let gauges = [
+            (
+                "regions",
+                "Replicas that live here",
+                directory.all().len() as u64,
+            ),
+            ("leaders", "Replicas that lead", directory.leaders() as u64),
+            (
+                "hibernating_regions",
+                "Replicas that sleep: no ticks, no messages",
+                figures.hibernating as u64,
+            ),
+            (
+                "log_queue_bytes",
+                "Bytes that wait for the log",
+                figures.log_queue_bytes as u64,
+            ),
+            (
+                "disk_is_stalled",
+                "Whether the disk hangs, or is much slower than those of other processes.",
+                u64::from(self.node.stalled_for().is_some()),
+            ),
+            (
+                "maintenance_fails",
+                "Whether the last flush or compaction failed for another reason than a full disk.",
+                u64::from(self.node.maintenance_failure().is_some()),
+            ),
+            (
+                "disk_is_low",
+                "1 if the disk is nearly full",
+                u64::from(self.node.disk_is_low()),
+            ),
+        ];
+        for (name, help, value) in gauges {
+            gauge(&mut encoder, name, help, value)?;
+        }
+        encode_counters(&mut encoder, &figures)?;
+        engine::encode(&mut encoder, self.node.lsm())
+    }
+}
+
+fn encode_counters(
+    encoder: &mut DescriptorEncoder<'_>,
+    figures: &NodeFigures,
+) -> Result<(), fmt::Error> {
+    let counters = [
+        (
+            "log_lines_lost",
+            "Lines of the process's log that could not be written",
+            logging::lost_lines(),
+        ),
+        (
+            "inbox_dropped",
+            "Raft messages dropped at a full inbox",
+            figures.inbox_dropped,
+        ),
+        (
+            "transport_sent",
+            "Raft messages sent to other processes, dropped and lost ones included",
+            figures.transport_sent,
+        ),
+        (
+            "transport_dropped",
+            "Raft messages dropped at a full queue to a store",
+            figures.transport_dropped,
+        ),
+    ];
+    for (name, help, value) in counters {
+        counter(encoder, name, help, value)?;
+    }
+    Ok(())
+}
+
+fn gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: impl EncodeGaugeValue,
+) -> Result<(), fmt::Error> {
+    let name = format!("tinykv_{name}");
+    let family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
+    ConstGauge::new(value).encode(family)
+}
+
+fn counter(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: impl EncodeCounterValue,
+) -> Result<(), fmt::Error> {
+    let name = format!("tinykv_{name}");
+    let family = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
+    ConstCounter::new(value).encode(family)
+}
