@@ -24,14 +24,15 @@ EDGES = {
     "tinykv-wal": {"env", "raft"},
     "tinykv-engine": {"env", "sync", "wal", "lsm", "raft"},
     "tinykv-replica": {"raft", "wal", "lsm", "keys"},
-    "tinykv-node": {"replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
+    "tinykv-process": {"env", "proto", "tls", "access"},
+    "tinykv-node": {"process", "replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
     "tinykv-client": {"proto", "keys", "tls"},
     "tinykv-backup": {"client", "proto", "keys", "tls"},
     "tinykv-transaction": {"keys"},
     "tinykv-command": {"keys", "transaction"},
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
-EDGES["tinykv-redis"] = {"client", "command", "keys", "node", "env", "tls", "access"}
+EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access"}
 EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction", "backup"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup", "checker"}
@@ -62,6 +63,7 @@ UNREACHABLE = {
     "tinykv-lsm": {"tokio", "tonic", "prost"},
     "tinykv-wal": {"tokio", "tonic", "prost"},
     "tinykv-engine": {"tokio", "tonic", "prost"},
+    "tinykv-redis": {"tinykv-raft", "tinykv-lsm"},
 }
 
 PURE = r"std::fs|std::thread|std::net|Instant::now|SystemTime|\bHashMap\b|\bHashSet\b|\brand::"

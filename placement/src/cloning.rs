@@ -5,8 +5,8 @@ use std::path::Path;
 
 use tinykv_env::OsEnv;
 use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::{DataDir, Role};
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Role};
 
 use crate::config::{InitialCluster, NAME};
 use crate::machine::{SharedState, engine_key};

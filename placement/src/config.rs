@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Parser;
-use tinykv_node::failure::Failure;
-use tinykv_node::reachable::{is_unspecified, reachable_address};
-use tinykv_node::settings::CommonArgs;
+use tinykv_process::failure::Failure;
+use tinykv_process::reachable::{is_unspecified, reachable_address};
+use tinykv_process::settings::CommonArgs;
 use tinykv_raft::PeerId;
 
 /// The default port.

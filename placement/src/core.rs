@@ -5,9 +5,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::Identity;
-use tinykv_node::process::Stop;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::Identity;
+use tinykv_process::process::Stop;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Birth, Peer, Region, RegionEpoch, RegionState, StoreId};
 

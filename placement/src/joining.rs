@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::DataDir;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::DataDir;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{JoinRequest, JoinResponse};
 use tinykv_raft::PeerId;

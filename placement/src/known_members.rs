@@ -27,8 +27,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tinykv_env::Env;
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::{damaged, read_checked, write_checked};
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{damaged, read_checked, write_checked};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use tinykv_node::process::Stop;
-use tinykv_node::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
+use tinykv_process::process::Stop;
+use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use tinykv_raft::PeerId;
 use tokio::sync::watch;
 

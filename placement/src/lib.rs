@@ -71,5 +71,5 @@ use std::process::ExitCode;
 /// Runs the process until SIGTERM or SIGINT. Settings come from `arguments` (program name first),
 /// the environment and the configuration file.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
-    tinykv_node::process::run::<config::Args, _>(arguments, |args| &args.common, process::run)
+    tinykv_process::process::run::<config::Args, _>(arguments, |args| &args.common, process::run)
 }

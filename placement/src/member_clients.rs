@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
@@ -113,7 +113,7 @@ impl MemberClients {
     }
 
     /// Requests the cluster versions that a member supports. Unless `wanted` is 0, the member first
-    /// prepares for that version (`tinykv_node::version`).
+    /// prepares for that version (`tinykv_process::version`).
     pub(crate) async fn ask_to_prepare(
         &self,
         member: PeerId,

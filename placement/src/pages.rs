@@ -11,11 +11,11 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tinykv_node::handle::NodeHandle;
-use tinykv_node::pages::{self, Health};
-use tinykv_node::process::Stop;
 use tinykv_node::scrape;
-use tinykv_node::server::Listener;
-use tinykv_node::spawn::Fatal;
+use tinykv_process::pages::{self, Health};
+use tinykv_process::process::Stop;
+use tinykv_process::server::Listener;
+use tinykv_process::spawn::Fatal;
 use tinykv_tls::Credentials;
 
 use crate::leader_loop::LeaderLoop;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tinykv_env::Env;
 use tinykv_node::directory::RegionView;
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
-use tinykv_node::clones::{Clones, Parent};
-use tinykv_node::descriptors;
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::{DataDir, Identity, Role};
-use tinykv_node::memory::{DECODE_BYTES_MAX, Shares};
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
-use tinykv_node::process::Stop;
-use tinykv_node::reachable::warn_if_chosen;
-use tinykv_node::security::{FOLLOW_INTERVAL, Guard};
-use tinykv_node::server::{self, Listener};
-use tinykv_node::spawn::{Fatal, Tasks};
 use tinykv_node::storage::Storage;
+use tinykv_process::clones::{Clones, Parent};
+use tinykv_process::descriptors;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Identity, Role};
+use tinykv_process::memory::{DECODE_BYTES_MAX, Shares};
+use tinykv_process::process::Stop;
+use tinykv_process::reachable::warn_if_chosen;
+use tinykv_process::security::{FOLLOW_INTERVAL, Guard};
+use tinykv_process::server::{self, Listener};
+use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
@@ -295,7 +295,7 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
         address = %member.address(),
         name = args.name,
         data = %args.data_dir.display(),
-        version = tinykv_node::settings::VERSION,
+        version = tinykv_process::settings::VERSION,
         "placement member serves"
     );
     Box::pin(member.serve(stop)).await

@@ -1,10 +1,10 @@
 //! The leader's record of which processes are ready for a newer cluster version
-//! (`tinykv_node::version`). This module does no I/O.
+//! (`tinykv_process::version`). This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tinykv_node::version::CLUSTER_VERSION_MIN;
+use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 

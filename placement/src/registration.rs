@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_node::failure::Failure;
-use tinykv_node::process::Stop;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::failure::Failure;
+use tinykv_process::process::Stop;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_raft::PeerId;
 use tinykv_replica::Birth;
 

@@ -35,8 +35,8 @@ use std::sync::Arc;
 
 use tinykv_access::Policy;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::identity::Starts;
-use tinykv_node::version::CLUSTER_VERSION_MIN;
+use tinykv_process::identity::Starts;
+use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
@@ -73,7 +73,7 @@ pub struct State {
     clock_lag_ms: u64,
     /// Whether the first regions have been registered.
     bootstrapped: bool,
-    /// The active cluster version (see `tinykv_node::version`). It never decreases.
+    /// The active cluster version (see `tinykv_process::version`). It never decreases.
     cluster_version: u32,
     settings: Settings,
     stores: BTreeMap<StoreId, StoreRecord>,

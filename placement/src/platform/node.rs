@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_node::directory::RegionView;
 use tinykv_node::handle::{NodeHandle, Target};
-use tinykv_node::identity::{IdentityRecord, Starts};
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::identity::{IdentityRecord, Starts};
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,

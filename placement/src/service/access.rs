@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tinykv_access::{Change, Grant, Policy, Secret};
-use tinykv_node::security::Session;
+use tinykv_process::security::Session;
 use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
     ChangePolicyRequest, ChangePolicyResponse, GetPolicyRequest, GetPolicyResponse,

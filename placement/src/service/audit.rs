@@ -1,6 +1,6 @@
 //! Audit logging for administrative calls that change the cluster.
 
-use tinykv_node::security::Session;
+use tinykv_process::security::Session;
 use tinykv_proto::{pdpb, placement};
 use tonic::{Request, Response, Status};
 

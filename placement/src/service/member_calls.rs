@@ -1,6 +1,6 @@
 //! The `tinykv.placement.Members` service, for calls between members outside of Raft.
 
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 use tonic::{Request, Response, Status};

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tinykv_node::reachable::is_unspecified;
-use tinykv_proto::pdpb::ErrorType;
-use tinykv_proto::placement::MemberStanding;
+use tinykv_process::reachable::is_unspecified;
+use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_proto::placement::change_members_request::Change;
-use tinykv_proto::{pdpb, placement};
+use tinykv_proto::placement::{self, MemberStanding};
 use tinykv_raft::PeerId;
 use tinykv_replica::{AdminAction, Outcome, PeerRole};
 use tonic::Status;

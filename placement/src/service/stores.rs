@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_proto::pdpb;
 use tinykv_replica::{Region, StoreId};
 use tonic::Status;

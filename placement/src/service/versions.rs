@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_replica::StoreId;
 use tonic::Status;

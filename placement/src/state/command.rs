@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_access::Policy;
-use tinykv_node::identity::{Start, Starts};
-use tinykv_node::version::CLUSTER_VERSION_MIN;
+use tinykv_process::identity::{Start, Starts};
+use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 

@@ -6,7 +6,7 @@
 //! afterwards (D9).
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_raft::PeerId;
 
 use super::records::MemberRecord;

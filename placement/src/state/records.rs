@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_node::identity::Start;
+use tinykv_process::identity::Start;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, StoreId};
 

@@ -3,7 +3,7 @@
 //! A store must match its registration (D9): its incarnation never changes, and its start number
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_replica::StoreId;
 
 use super::records::{StoreLife, StoreRecord};

@@ -10,7 +10,7 @@ mod rules;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tinykv_node::identity::Start;
+use tinykv_process::identity::Start;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Peer, Region, RegionEpoch, StoreId};
 

@@ -1,6 +1,6 @@
-//! The active cluster version (`tinykv_node::version`).
+//! The active cluster version (`tinykv_process::version`).
 
-use tinykv_node::identity::Starts;
+use tinykv_process::identity::Starts;
 use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 

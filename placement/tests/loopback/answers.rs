@@ -1,7 +1,7 @@
 //! Tests the responses and the errors of RPCs.
 
 use tinykv_keys::memcomparable;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::keyspacepb::keyspace_client::KeyspaceClient;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_proto::{ASKER_METADATA, ASKER_RAW, keyspacepb};

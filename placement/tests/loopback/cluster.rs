@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Parser;
 use tempfile::TempDir;
-use tinykv_node::identity::Starts;
-use tinykv_node::process::Stop;
-use tinykv_node::spawn::Fatal;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
 use tinykv_placement::config::Args;
 use tinykv_placement::process::Member;
+use tinykv_process::identity::Starts;
+use tinykv_process::process::Stop;
+use tinykv_process::spawn::Fatal;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::pdpb::{self, RequestHeader};

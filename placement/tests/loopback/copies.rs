@@ -1,7 +1,7 @@
 //! Tests two started copies of one data directory (D9). The copy that placement admits first
 //! continues, and the other is rejected.
 
-use tinykv_node::identity::{Start, Starts};
+use tinykv_process::identity::{Start, Starts};
 use tinykv_proto::pdpb::ErrorType;
 
 use super::cluster::{Placement, Store, directory, error, eventually};

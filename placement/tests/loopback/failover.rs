@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tinykv_node::identity::Starts;
-use tinykv_proto::metapb;
-use tinykv_proto::pdpb;
+use tinykv_process::identity::Starts;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
+use tinykv_proto::{metapb, pdpb};
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
 

@@ -98,9 +98,9 @@ async fn a_restart_keeps_everything() {
 #[tokio::test]
 async fn a_directory_in_use_or_foreign_is_refused() {
     use clap::Parser;
-    use tinykv_node::spawn::Fatal;
     use tinykv_placement::config::Args;
     use tinykv_placement::process::Member;
+    use tinykv_process::spawn::Fatal;
 
     let data = directory();
     let placement = Placement::start(data.path()).await;

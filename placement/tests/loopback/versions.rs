@@ -1,6 +1,6 @@
 //! The cluster version as members, stores and operators see it.
 
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{ConfigureRequest, ConfigureResponse, OverviewRequest};

@@ -1,17 +1,17 @@
 //! The `tinykv.explain.Process` service, which reports a process's state to operators.
 
 use clap::ValueEnum;
+use tinykv_process::descriptors;
+use tinykv_process::logging::{self, LogLevel};
+use tinykv_process::security::Session;
+use tinykv_process::settings::VERSION;
 use tinykv_proto::explain::process_server::Process;
 use tinykv_proto::explain::{Event, ExamineRequest, TimelineRequest, TimelineResponse, Vitals};
 use tinykv_raft::GroupId;
 use tinykv_replica::StateMachine;
 use tonic::{Request, Response, Status};
 
-use crate::descriptors;
 use crate::handle::NodeHandle;
-use crate::logging::{self, LogLevel};
-use crate::security::Session;
-use crate::settings::VERSION;
 
 #[tonic::async_trait]
 impl<S: StateMachine> Process for NodeHandle<S> {

@@ -8,11 +8,10 @@ use std::time::Duration;
 use tinykv_engine::{EngineError, ErrorKind};
 use tinykv_env::{Env, ErrorClass, classify, is_shortage};
 use tinykv_lsm::LsmError;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::leave_marker;
+use tinykv_process::spawn::Fatal;
 use tinykv_wal::{ReadError, WalError};
-
-use crate::failure::Failure;
-use crate::identity::leave_marker;
-use crate::spawn::Fatal;
 
 /// A handle for terminating the process after a storage error. Cheap to clone.
 #[derive(Clone)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
+use tinykv_process::identity::Identity;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{
     AdminAction, AdminRequest, Birth, BusyReason, Command, Doubt, Event, GroupStatus, Outcome,
@@ -16,7 +17,6 @@ use tokio::sync::{oneshot, watch};
 
 use crate::checksum::Checksums;
 use crate::directory::Directory;
-use crate::identity::Identity;
 use crate::inbox::Refused;
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;

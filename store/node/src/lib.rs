@@ -29,16 +29,6 @@
 //! * A peer's cluster, store, incarnation and start number are verified before its messages are
 //!   processed (M12).
 
-pub mod ending;
-pub mod failure;
-pub mod logging;
-pub mod memory;
-pub mod process;
-pub mod settings;
-pub mod spawn;
-pub mod version;
-
-pub mod identity;
 pub mod options;
 pub mod storage;
 
@@ -57,16 +47,6 @@ pub mod slowness;
 pub mod timeline;
 pub mod traffic;
 pub mod transport;
-
-pub mod accept;
-pub mod clones;
-pub mod connections;
-pub mod descriptors;
-
-pub mod pages;
-pub mod reachable;
-pub mod security;
-pub mod server;
 
 mod examine;
 pub mod fatal_errors;

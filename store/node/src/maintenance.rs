@@ -12,17 +12,17 @@ use parking_lot::{Condvar, Mutex};
 use tinykv_engine::{Engine, EngineError, Job};
 use tinykv_env::Env;
 use tinykv_lsm::{Changes, JobKind};
+use tinykv_process::failure::Failure;
+use tinykv_process::spawn::Threads;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, StateMachine};
 
-use crate::failure::Failure;
 use crate::fatal_errors::{FatalErrors, is_disk_full};
 use crate::flushed::FlushedIndexes;
 use crate::leader_priority::Shortage;
 use crate::pool::Pool;
 use crate::reserve::{Reserve, Usage};
 use crate::shards::Shards;
-use crate::spawn::Threads;
 use crate::throttle::Throttle;
 
 /// Maximum time that an idle worker waits for a change of the tree before it checks for work

@@ -6,6 +6,9 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tinykv_env::Env;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Identity};
+use tinykv_process::spawn::{Fatal, Tasks, Threads};
 use tinykv_raft::GroupId;
 use tinykv_replica::{
     Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId, recover_beside,
@@ -15,11 +18,9 @@ use tokio::sync::watch;
 
 use crate::checksum::Checksums;
 use crate::directory::Directory;
-use crate::failure::Failure;
 use crate::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::handle::{Inner, NodeHandle};
 use crate::hooks::Hooks;
-use crate::identity::{DataDir, Identity};
 use crate::jobs::Jobs;
 use crate::maintenance::{Maintenance, MaintenanceParts};
 use crate::metrics::NodeMetrics;
@@ -28,7 +29,6 @@ use crate::pool::{Pool, PoolWatch};
 use crate::shard_thread::{HibernationCount, ShardThread};
 use crate::shards::Shards;
 use crate::spare_segment::SpareSegment;
-use crate::spawn::{Fatal, Tasks, Threads};
 use crate::storage::{Found, Storage};
 use crate::throttle::Throttle;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};

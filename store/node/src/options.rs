@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use tinykv_engine::EngineOptions;
-
-use crate::failure::Failure;
-use crate::memory::{MEMTABLES, Shares};
+use tinykv_process::failure::Failure;
+use tinykv_process::memory::{MEMTABLES, Shares};
 
 /// Settings of a [`crate::node::Node`]. Values that operators should not tune are constants in the
 /// modules that use them.

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tinykv_lsm::Changes;
+use tinykv_process::failure::Failure;
+use tinykv_process::spawn::Threads;
 use tokio::sync::{Semaphore, oneshot};
-
-use crate::failure::Failure;
-use crate::spawn::Threads;
 
 /// Maximum number of queued or running jobs from callers other than shards. Further callers wait
 /// without occupying a thread.
@@ -209,7 +208,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::spawn::Fatal;
+    use tinykv_process::spawn::Fatal;
 
     fn pool(count: usize) -> (Threads, Pool) {
         let fatal = Fatal::new(|failure| panic!("{failure}"));

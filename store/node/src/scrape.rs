@@ -13,10 +13,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use tinykv_process::logging;
 use tinykv_replica::StateMachine;
 
 use crate::handle::{NodeFigures, NodeHandle};
-use crate::logging;
 
 /// Registers all metrics of a node.
 pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) {

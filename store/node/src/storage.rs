@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use tinykv_engine::{Engine, EngineError, EngineOptions, ErrorKind, GroupRecovery, Recovery};
 use tinykv_lsm::Lsm;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::DataDir;
 use tinykv_raft::{Entry, GroupId, LogIndex};
 use tinykv_replica::{InstallRecord, RecoveredReplica, RecoveredTombstone, StateMachine};
 use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalReader};
 
-use crate::failure::Failure;
-use crate::identity::DataDir;
 use crate::install::{self, Ingestion};
 use crate::transport::snapshot::SnapshotFiles;
 

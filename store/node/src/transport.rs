@@ -10,7 +10,7 @@
 //!
 //! The receiving side (`service`) verifies the sender before it reads a frame (M12). The cluster
 //! and store must match, the incarnation and start number must not be stale, and the sender must
-//! not run on a copy of the registered directory (`crate::identity`).
+//! not run on a copy of the registered directory (`tinykv_process::identity`).
 //!
 //! The parts that need no socket are public, so that the simulator can use them for traffic between
 //! stores: message encoding, frame checksums and hello validation.
@@ -32,13 +32,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
+use tinykv_process::identity::{Identity, Starts};
+use tinykv_process::spawn::Tasks;
 use tinykv_replica::{LivenessConfig, PeerMessage, StoreId, StoreLiveness};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
-use crate::identity::{Identity, Starts};
 use crate::metrics::NodeMetrics;
-use crate::spawn::Tasks;
+use queue::PeerQueue;
 
 pub use codec::{
     SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
@@ -52,7 +53,6 @@ pub use service::{PeerService, check, may_come};
 pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 
 pub(crate) use codec::size as message_size;
-use queue::PeerQueue;
 
 /// The version of the wire format of frames and snapshots. A hello with another version is
 /// rejected.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tinykv_access::Family::Raw;
 use tinykv_access::Level::{Read, Write};
 use tinykv_access::Login;
-use tinykv_node::security::{Denial, Session};
+use tinykv_process::security::{Denial, Session};
 
 use crate::command::{Access, Call};
 use crate::glob;

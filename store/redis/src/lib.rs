@@ -83,19 +83,16 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
-use tinykv_node::accept::{Acceptor, listen};
-use tinykv_node::descriptors;
-use tinykv_node::failure::Failure;
-use tinykv_node::memory::Memory;
-use tinykv_node::process::Stop;
-use tinykv_node::security::Guard;
-use tinykv_node::spawn::Tasks;
+use tinykv_process::accept::{Acceptor, listen};
+use tinykv_process::descriptors;
+use tinykv_process::failure::Failure;
+use tinykv_process::memory::Memory;
+use tinykv_process::process::Stop;
+use tinykv_process::security::Guard;
+use tinykv_process::spawn::Tasks;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-pub use clock::{Clock, Times};
-pub use transact::Multi;
 
 use command::{Call, Facts};
 use cursors::Cursors;
@@ -105,6 +102,9 @@ use perform::Stores;
 use reply::Reply;
 use scripts::Scripts;
 use turn::Turn;
+
+pub use clock::{Clock, Times};
+pub use transact::Multi;
 
 /// The TCP keepalive time for idle client connections.
 const KEEPALIVE: Duration = Duration::from_secs(300);

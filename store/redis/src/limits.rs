@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Maximum number of open connections, if the process has enough file descriptors
-/// ([`Shares::resp`](tinykv_node::descriptors::Shares::resp)). Further connections receive Redis's
+/// ([`Shares::resp`](tinykv_process::descriptors::Shares::resp)). Further connections receive Redis's
 /// error message and are closed.
 pub(super) const CONNECTIONS_MAX: usize = 10_000;
 

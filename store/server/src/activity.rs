@@ -14,15 +14,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tinykv_env::Env;
-use tinykv_node::failure::Failure;
-use tinykv_node::security::Session;
+use tinykv_process::failure::Failure;
+use tinykv_process::security::Session;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use crate::config::Settings;
 use latencies::Latencies;
-pub(crate) use samples::Samples;
 use traces::Traces;
+
+pub(crate) use samples::Samples;
 
 /// Maximum number of slow calls logged per second. The next log line reports how many were omitted.
 const SLOW_LINES_MAX: u64 = 20;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
-use tinykv_node::memory::{Memory, Room, Shares};
+use tinykv_process::memory::{Memory, Room, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::checks::RegionError;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_backup::{Cluster, Error, Job, Place, Removal};
-use tinykv_node::security::Session;
+use tinykv_process::security::Session;
+use tinykv_proto::backup as pb;
 use tinykv_proto::backup::backup_server::Backup;
-use tinykv_proto::backup::{self as pb, Progress, StartRequest};
+use tinykv_proto::backup::{Progress, StartRequest};
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupResult, BackupsRequest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -9,8 +9,8 @@ use std::path::Path;
 use bytes::Bytes;
 use tinykv_env::{Env, OsEnv};
 use tinykv_lsm::{Ingest, Lsm, LsmOptions, Snapshot};
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::{DataDir, Role, damaged, read_checked, write_checked};
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_checked};
 use tinykv_proto::backup::ManageRequest;
 use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
 

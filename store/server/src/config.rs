@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use tinykv_client::Address;
-use tinykv_node::failure::Failure;
-use tinykv_node::reachable::{is_unspecified, reachable_address};
-pub use tinykv_node::settings::ByteSize;
-use tinykv_node::settings::CommonArgs;
+use tinykv_process::failure::Failure;
+use tinykv_process::reachable::{is_unspecified, reachable_address};
+use tinykv_process::settings::CommonArgs;
 use tinykv_redis::Multi;
 
 use crate::load_split::watch::Thresholds;
+
+pub use tinykv_process::settings::ByteSize;
 
 /// A TinyKV store: holds region replicas, and serves TiKV's API and TinyKV's own.
 ///

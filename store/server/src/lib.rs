@@ -38,7 +38,7 @@
 //!   snapshot.
 //! * A refused request was not applied and never will be. A request that may have been applied is
 //!   reported as undetermined. Nothing is proposed after the client's deadline.
-//! * The bytes of commands in flight ([`tinykv_node::memory::Shares`]) and the sizes of keys,
+//! * The bytes of commands in flight ([`tinykv_process::memory::Shares`]) and the sizes of keys,
 //!   values, commands and responses ([`limits`]) are limited. At a limit, requests wait briefly and
 //!   are then refused.
 
@@ -88,5 +88,5 @@ pub mod config;
 mod run;
 
 pub use run::{main, run};
-pub use tinykv_node::memory::{BUDGET_MIN as MEMORY_MIN, system_budget};
-pub use tinykv_node::settings::VERSION;
+pub use tinykv_process::memory::{BUDGET_MIN as MEMORY_MIN, system_budget};
+pub use tinykv_process::settings::VERSION;

@@ -20,17 +20,16 @@ mod replay;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, EngineOptions};
 use tinykv_env::{DirLock, Env};
 use tinykv_lsm::{Losses, Lsm, LsmError};
-use tinykv_node::identity::{DataDir, Role};
+use tinykv_process::identity::{DataDir, Role};
 use tinykv_raft::GroupId;
 use tinykv_replica::RegionState;
 
@@ -39,8 +38,9 @@ use crate::space::{self, Space};
 use crate::value::{PlacementTime, StoredValue};
 use overlay::Overlay;
 use pieces::Piece;
-pub use recovery::{Blocked, Continued, Recovery};
 use replay::Replica;
+
+pub use recovery::{Blocked, Continued, Recovery};
 
 /// Maximum number of in-memory log segments. Opening and replaying the log write some.
 const SEGMENTS_MAX: u32 = 1 << 16;

@@ -25,9 +25,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use tinykv_node::identity::IdentityRecord;
-use tinykv_node::process::Stop;
-use tinykv_node::spawn::Fatal;
+use tinykv_process::identity::IdentityRecord;
+use tinykv_process::process::Stop;
+use tinykv_process::spawn::Fatal;
 use tinykv_replica::StoreId;
 use tinykv_transaction::Timestamp;
 
@@ -108,7 +108,7 @@ impl Told {
     }
 
     /// Returns the cluster version in force, which determines the kinds of log entries, messages
-    /// and files that may be written (`tinykv_node::version`). It never decreases, even across
+    /// and files that may be written (`tinykv_process::version`). It never decreases, even across
     /// restarts.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.load(Ordering::Relaxed)

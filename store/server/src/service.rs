@@ -40,12 +40,11 @@ mod timestamps;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use figures::{Ended, Figures, Kind};
 use prometheus_client::registry::Registry;
 use tinykv_keys::Asker;
-use tinykv_node::memory::{Memory, Shares};
-use tinykv_node::process::Stop;
-use tinykv_node::security::Session;
+use tinykv_process::memory::{Memory, Shares};
+use tinykv_process::process::Stop;
+use tinykv_process::security::Session;
 use tinykv_proto::errorpb;
 use tinykv_replica::{Refusal, StoreId};
 use tonic::Status;
@@ -64,6 +63,7 @@ use crate::raw::read::Unanswered;
 use crate::reporting::{Reporting, Told as Reported};
 use crate::splitting::Splitter;
 use crate::timestamps::Timestamps;
+use figures::{Ended, Figures, Kind};
 
 pub(crate) use convert::{epoch, peer_to_proto, region_to_proto};
 

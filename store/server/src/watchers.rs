@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use prost::Message;
 use tinykv_access::{Family, Level};
 use tinykv_lsm::{OriginId, TableImage};
-use tinykv_node::security::Session;
+use tinykv_process::security::Session;
 use tinykv_proto::store::changes_server::Changes;
 use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
 use tinykv_replica::{KeyRange, Observed, Write};

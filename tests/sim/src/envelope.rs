@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use prost::Message;
 use tinykv_env::Prng;
-use tinykv_node::identity::{Identity, Role, STARTS_MAX, Start, Starts};
 use tinykv_node::transport::{
     Admitted, Destination, Refused, Roster, SnapshotHeader, WIRE_VERSION, check, decode_messages,
     decode_snapshot_header, destination_of, encode_messages, encode_snapshot_header, may_come,
     seal,
 };
+use tinykv_process::identity::{Identity, Role, STARTS_MAX, Start, Starts};
 use tinykv_proto::peer::{Frame, Hello};
 use tinykv_replica::{PeerMessage, StoreId};
 

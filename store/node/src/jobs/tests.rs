@@ -6,6 +6,8 @@ use std::time::Duration;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Call, Fault, SimEnv, SystemError};
 use tinykv_lsm::{Changes, SstWriter, WriteBatch};
+use tinykv_process::identity::{DataDir, Role};
+use tinykv_process::spawn::{Fatal, Tasks, Threads};
 use tinykv_raft::{
     Entry, EntryId, Fetch, FetchPurpose, HardState, LogIndex, Payload, PeerId, Term,
 };
@@ -15,10 +17,8 @@ use tinykv_wal::{Batch, Record, Wal};
 use tokio::runtime::Handle;
 
 use super::*;
-use crate::identity::{DataDir, Role};
 use crate::inbox::Item;
 use crate::metrics::NodeMetrics;
-use crate::spawn::{Fatal, Tasks, Threads};
 use crate::storage::Storage;
 use crate::transport::{Destination, Resolver, Sink, Transport};
 

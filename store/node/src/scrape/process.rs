@@ -8,8 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-
-use crate::memory::resident_bytes;
+use tinykv_process::memory::resident_bytes;
 
 /// A collector that queries the operating system at each scrape.
 #[derive(Debug)]

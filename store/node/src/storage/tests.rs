@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use tinykv_env::OsEnv;
 use tinykv_lsm::SstWriter;
+use tinykv_process::identity::Role;
 use tinykv_raft::{EntryId, HardState, PeerId, Term};
 use tinykv_replica::testing::Map;
 use tinykv_replica::{
@@ -13,7 +14,6 @@ use tinykv_replica::{
 };
 
 use super::*;
-use crate::identity::Role;
 
 const GROUP: GroupId = GroupId(5);
 const SNAPSHOT: EntryId = EntryId {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tinykv_process::identity::{Identity, Start, Starts};
 use tinykv_proto::peer::Hello;
 use tinykv_replica::StoreId;
 
 use super::refusal::Refused;
 use super::{Destination, WIRE_VERSION};
-use crate::identity::{Identity, Start, Starts};
 
 /// The stores that have connected to this process, each with its newest known start.
 #[derive(Debug, Default)]

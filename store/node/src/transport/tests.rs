@@ -9,9 +9,14 @@ use std::time::Duration;
 
 use axum::Router;
 use futures::FutureExt;
+use snapshot::{SnapshotFiles, SnapshotReceiver};
 use tempfile::TempDir;
 use tinykv_env::OsEnv;
 use tinykv_lsm::{Changes, LsmOptions};
+use tinykv_process::identity::Role;
+use tinykv_process::process::Stop;
+use tinykv_process::server::{self, Listener};
+use tinykv_process::spawn::{Fatal, Threads};
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{Peer, PeerBody, RegionEpoch};
 use tokio::runtime::Handle;
@@ -19,12 +24,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use super::*;
-use crate::identity::Role;
 use crate::pool::Pool;
-use crate::process::Stop;
-use crate::server::{self, Listener};
-use crate::spawn::{Fatal, Threads};
-use snapshot::{SnapshotFiles, SnapshotReceiver};
 
 /// Timeout for a condition to become true.
 const PATIENCE: Duration = Duration::from_secs(20);

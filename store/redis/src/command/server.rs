@@ -1,12 +1,11 @@
 //! Server commands, which report on the store.
 
-use tinykv_node::settings::VERSION;
+use tinykv_process::settings::VERSION;
 
 use super::{Action, Arguments, Call, Reply, Session};
-use crate::Multi;
-use crate::glob;
 use crate::limits::CONNECTIONS_MAX;
 use crate::splitter::ARGUMENT_BYTES_MAX;
+use crate::{Multi, glob};
 
 type Plan = Result<Action, Reply>;
 

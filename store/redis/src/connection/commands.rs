@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tinykv_node::security::{Denial, STRANGER_BYTES_MAX, Session};
+use tinykv_process::security::{Denial, STRANGER_BYTES_MAX, Session};
 
 use super::Connection;
 use crate::access;

@@ -13,7 +13,7 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use tinykv_client::Address;
-use tinykv_node::failure::Failure;
+use tinykv_process::failure::Failure;
 use tinykv_replica::StoreId;
 
 use super::Served;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use tinykv_access::Policy;
-use tinykv_node::process::Stop;
-use tinykv_node::security::{FOLLOW_INTERVAL, Guard};
+use tinykv_process::process::Stop;
+use tinykv_process::security::{FOLLOW_INTERVAL, Guard};
 use tinykv_proto::security::GetPolicyRequest;
 use tinykv_tls::Credentials;
 

@@ -1,17 +1,16 @@
 //! Registers each start of the store with placement.
 
-use tinykv_node::failure::Failure;
+use tinykv_process::failure::Failure;
 use tinykv_proto::metapb;
 use tinykv_raft::PeerId;
 
 use super::{Reporting, orphans, regions, store};
-use crate::collect;
-use crate::deadlocks;
 use crate::load_split::watch::Thresholds;
 use crate::placement::{call_failure, directory_failure};
 use crate::platform::PlatformFuture;
 use crate::raw_locks::sweeper;
 use crate::splitting::sizes;
+use crate::{collect, deadlocks};
 
 impl Reporting {
     /// Registers this start of the store. Returns false if a stop is requested first.

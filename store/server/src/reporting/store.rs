@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tinykv_node::slowness::Slowness;
 use tinykv_node::transport::Unreachable;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_raft::{GroupId, PeerId};
 

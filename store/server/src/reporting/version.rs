@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb;
 
 use super::Reporting;

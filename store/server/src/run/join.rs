@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tinykv_env::Env;
 use tinykv_keys::Asker;
-use tinykv_node::failure::Failure;
 use tinykv_node::handle::NodeHandle;
-use tinykv_node::identity::DataDir;
-use tinykv_node::process::Stop;
-use tinykv_node::reachable::warn_if_chosen;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::DataDir;
+use tinykv_process::process::Stop;
+use tinykv_process::reachable::warn_if_chosen;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_replica::{Birth, StoreId};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_access::Family::{self, Transactional};
 use tinykv_access::Grant;
 use tinykv_access::Level::{self, Admin, Read, Write};
-use tinykv_node::security::{Denial, Session};
+use tinykv_process::security::{Denial, Session};
 use tinykv_proto::{backup, kvrpcpb as pb, store};
 use tonic::Request;
 

@@ -1,6 +1,6 @@
 //! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
 
-use tinykv_node::memory::DECODE_BYTES_MAX;
+use tinykv_process::memory::DECODE_BYTES_MAX;
 use tinykv_proto::store as pb;
 use tinykv_proto::store::store_server::{Store, StoreServer};
 use tonic::codec::CompressionEncoding;

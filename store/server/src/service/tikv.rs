@@ -1,6 +1,6 @@
 //! The `tikvpb.Tikv` gRPC service: TiKV's calls, both unary and batched on a stream.
 
-use tinykv_node::security::Session;
+use tinykv_process::security::Session;
 use tinykv_proto::tikvpb::tikv_server::{Tikv, TikvServer};
 use tinykv_proto::{kvrpcpb as pb, tikvpb};
 use tonic::codec::CompressionEncoding;

@@ -17,17 +17,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Parser;
-use placement::Placement;
-use tinykv_node::process::Stop;
-use tinykv_proto::kvrpcpb as pb;
+use tinykv_process::process::Stop;
 use tinykv_proto::store::RawCountRequest;
 use tinykv_proto::store::store_client::StoreClient;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
-use tinykv_proto::{errorpb, metapb};
+use tinykv_proto::{errorpb, kvrpcpb as pb, metapb};
 use tinykv_store::config::Settings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
+
+use placement::Placement;
 
 /// A test that takes longer has failed.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::ready;
 use parking_lot::Mutex;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::pd_server::{Pd, PdServer};
 use tinykv_proto::{metapb, pdpb};
 use tokio::net::TcpListener;

@@ -40,7 +40,7 @@ pub struct ConnectionsReport {
 /// A connection was refused, or did not answer.
 pub async fn connections(binary: &Path, count: usize) -> Result<ConnectionsReport, String> {
     // The client needs as many descriptors as the store.
-    tinykv_node::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
+    tinykv_process::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
     let cluster = whole_cluster(binary).await?;
     measure(&cluster, count).map_err(|error| format!("{error}\n{}", cluster.logs()))
 }

@@ -68,7 +68,7 @@ pub async fn descriptors(
     hold: Duration,
 ) -> Result<DescriptorsReport, String> {
     // The clients need more descriptors than the usual soft limit of 1,024.
-    tinykv_node::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
+    tinykv_process::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
     let mut cluster = Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?;
     for number in 0..cluster.stores().len() {
         cluster.site(Node::Store(number)).open_files_max = Some(match which {

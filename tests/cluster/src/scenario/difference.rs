@@ -9,17 +9,16 @@ use serde::Deserialize;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
 use tinykv_lsm::WriteBatch;
-use tinykv_node::identity::{DataDir, Role};
 use tinykv_node::storage::Storage;
+use tinykv_process::identity::{DataDir, Role};
 use tinykv_store::space::Space;
 use tinykv_store::value::StoredValue;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
+use super::{wait, whole_cluster};
 use crate::load::{Load, client};
 use crate::{Cluster, Node};
-
-use super::{wait, whole_cluster};
 
 /// Writes that are acknowledged before anything is checked; they go on meanwhile.
 const WRITES_MIN: u64 = 200;

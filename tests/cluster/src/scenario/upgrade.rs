@@ -6,15 +6,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tinykv_node::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tokio::process::Command;
 use tokio::time::{Instant, interval};
 
+use super::{start, wait};
 use crate::exact::{Exact, ExactLoad};
 use crate::load::client;
 use crate::{Cluster, Node};
-
-use super::{start, wait};
 
 /// A call may take so long: a store that stops hands its leaderships over first.
 const CALL_LIMIT: Duration = Duration::from_secs(10);

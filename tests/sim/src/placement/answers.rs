@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_node::identity::Role;
 use tinykv_placement::core::Service;
+use tinykv_process::identity::Role;
 use tinykv_proto::pdpb::pd_server::Pd;
 use tinykv_proto::placement::members_server::Members;
 use tinykv_proto::placement::placement_server::Placement;

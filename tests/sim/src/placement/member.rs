@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tinykv_env::{CrashMode, SimEnv};
-use tinykv_node::failure::Failure;
-use tinykv_node::identity::Role;
 use tinykv_node::leader_priority::Shortage;
-use tinykv_node::process::Stop;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
     Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
 };
 use tinykv_placement::machine::{Machine, SharedState};
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::Role;
+use tinykv_process::process::Stop;
 use tinykv_proto::pdpb;
 use tinykv_proto::placement::JoinResponse;
 use tinykv_raft::Term;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tinykv_env::{Env, SimEnv};
 use tinykv_node::directory::{Directory, RegionView};
-use tinykv_node::identity::Starts;
-use tinykv_node::version::CLUSTER_VERSION_MAX;
 use tinykv_placement::core::{Platform, PlatformFuture};
 use tinykv_placement::machine::Machine;
 use tinykv_placement::readiness::Knowledge;
 use tinykv_placement::state::Reply as Applied;
+use tinykv_process::identity::Starts;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };

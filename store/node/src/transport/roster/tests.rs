@@ -1,7 +1,8 @@
 //! Tests of which hellos are admitted and which are rejected.
 
+use tinykv_process::identity::Role;
+
 use super::*;
-use crate::identity::Role;
 
 const HERE: Identity = Identity {
     role: Role::Store,

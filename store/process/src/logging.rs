@@ -83,7 +83,7 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
 
 /// Sets the log level to `wanted`, if given, and returns the current level. Returns `None` if an
 /// embedding program controls logging.
-pub(crate) fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
+pub fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
     let mut level = LEVEL.lock();
     let (level, handle) = level.as_mut()?;
     if let Some(wanted) = wanted {
@@ -128,7 +128,7 @@ pub(crate) fn flush(patience: Duration) {
 }
 
 /// Returns the number of lines dropped since the process started.
-pub(crate) fn lost_lines() -> u64 {
+pub fn lost_lines() -> u64 {
     LINES.get().map_or(0, Lines::lost)
 }
 

@@ -13,8 +13,7 @@ use std::fmt;
 
 use crate::failure::Failure;
 
-pub(crate) use guard::resident_bytes;
-pub use guard::{Memory, Room};
+pub use guard::{Memory, Room, resident_bytes};
 pub use limit::system_budget;
 
 /// The message size limit that services should configure: the largest value plus overhead.

@@ -105,7 +105,8 @@ pub fn shares() -> Shares {
     Shares::of(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
 }
 
-pub(crate) fn limit() -> io::Result<libc::rlimit> {
+/// Returns the process's limit on open files.
+pub fn limit() -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,

@@ -146,7 +146,7 @@ impl Memory {
 }
 
 /// Returns the process's resident memory in bytes, excluding reclaimable file-backed pages.
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     // The first fields, in pages, are: total size, resident, resident and file-backed.
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut fields = text.split_whitespace().skip(1);

@@ -200,7 +200,7 @@ impl DataDir {
     }
 
     /// Removes the failed-fsync marker. Call this only after the damage is recorded elsewhere.
-    pub(crate) fn remove_marker(&self) -> io::Result<()> {
+    pub fn remove_marker(&self) -> io::Result<()> {
         self.env.remove_file(&self.path.join(MARKER))?;
         self.env.sync_dir(&self.path)
     }
