@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_node::directory::RegionView;
+use tinykv_node::regions::directory::RegionView;
 use tinykv_process::identity::Starts;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,

@@ -15,14 +15,14 @@ use tinykv_replica::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::checksum::Checksums;
-use crate::directory::Directory;
-use crate::inbox::Refused;
 use crate::metrics::NodeMetrics;
+use crate::metrics::slowness::Latencies;
 use crate::pool::Pool;
-use crate::shards::Shards;
-use crate::slowness::Latencies;
-use crate::throttle::{Throttle, Verdict};
+use crate::regions::checksum::Checksums;
+use crate::regions::directory::Directory;
+use crate::threads::inbox::Refused;
+use crate::threads::shards::Shards;
+use crate::threads::throttle::{Throttle, Verdict};
 use crate::transport::{Transport, Unreachable};
 
 /// The retry delay suggested to a caller when a shard has too many requests.

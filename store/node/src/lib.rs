@@ -1,11 +1,10 @@
-//! The I/O shell of a process: threads, sockets, clocks and files, shared by `tinykv-store` and
-//! `tinykv-placement`.
+//! A node runs replicas on real threads, sockets and files, for `tinykv-store` and `tinykv-placement`.
 //!
-//! The crates below this one are pure or do I/O through `tinykv-env`; this crate connects them to
-//! the operating system. A process reads its [`settings`], opens its data directory ([`identity`])
-//! and [`storage`], and starts a [`node`]. It adds its services to the node's own
-//! ([`transport::PeerService`]) and to the [`pages`]. The [`server`] serves them all on one port
-//! until [`process`] requests a stop.
+//! The crates below this one are pure or do I/O through `tinykv-env`. A process opens its [`storage`]
+//! and starts a [`node`], which runs the `threads` and the [`transport`] to other nodes. Services use
+//! the node through its [`handle`], read the state of its [`regions`], and block on its [`pool`]. The
+//! process learns of events through [`hooks`], and exports the [`metrics`] with [`scrape`]. Settings,
+//! ports and security are in `tinykv-process`.
 //!
 //! # Threads of a node
 //!
@@ -30,39 +29,16 @@
 //!   processed (M12).
 
 pub mod options;
+pub mod regions;
 pub mod storage;
+mod threads;
 
-pub mod checksum;
-pub mod directory;
-pub mod flushed;
 pub mod handle;
 pub mod hooks;
-pub mod leader_priority;
-pub mod lease;
 pub mod metrics;
 pub mod node;
 pub mod pool;
 pub mod scrape;
-pub mod slowness;
-pub mod timeline;
-pub mod traffic;
 pub mod transport;
 
 mod examine;
-pub mod fatal_errors;
-mod inbox;
-mod install;
-mod jobs;
-mod maintenance;
-mod moment;
-
-mod reserve;
-mod shard_health;
-mod shard_map;
-mod shard_thread;
-mod shards;
-mod spare_segment;
-mod throttle;
-mod waiters;
-mod wal_queue;
-mod wal_thread;

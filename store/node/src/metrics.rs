@@ -1,13 +1,15 @@
 //! The counters and histograms that a node's threads update. [`crate::scrape`] exports them.
 
+pub(crate) mod moment;
+pub mod slowness;
+
 use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-
-use crate::slowness::Latencies;
+use slowness::Latencies;
 
 /// The metrics that a node's threads update. Clones share the same values.
 #[derive(Clone, Debug)]

@@ -16,26 +16,26 @@ use tinykv_replica::{
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::checksum::Checksums;
-use crate::directory::Directory;
-use crate::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::handle::{Inner, NodeHandle};
 use crate::hooks::Hooks;
-use crate::jobs::Jobs;
-use crate::maintenance::{Maintenance, MaintenanceParts};
 use crate::metrics::NodeMetrics;
 use crate::options::NodeOptions;
 use crate::pool::{Pool, PoolWatch};
-use crate::shard_thread::{HibernationCount, ShardThread};
-use crate::shards::Shards;
-use crate::spare_segment::SpareSegment;
+use crate::regions::checksum::Checksums;
+use crate::regions::directory::Directory;
+use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
+use crate::storage::spare_segment::SpareSegment;
 use crate::storage::{Found, Storage};
-use crate::throttle::Throttle;
+use crate::threads::jobs::Jobs;
+use crate::threads::maintenance::{Maintenance, MaintenanceParts};
+use crate::threads::shard_thread::{HibernationCount, ShardThread};
+use crate::threads::shards::Shards;
+use crate::threads::throttle::Throttle;
+use crate::threads::waiters::Waiters;
+use crate::threads::wal_queue::WalQueue;
+use crate::threads::wal_thread::WalThread;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};
 use crate::transport::{PeerService, Resolver, Transport};
-use crate::waiters::Waiters;
-use crate::wal_queue::WalQueue;
-use crate::wal_thread::WalThread;
 
 /// Maximum time to wait for the transport's tasks to exit.
 const TASKS_TIME_MAX: Duration = Duration::from_secs(2);

@@ -1,8 +1,16 @@
 //! Opens and recovers a process's log and engine.
 
+pub mod fatal_errors;
+pub mod flushed;
+pub(crate) mod install;
+pub mod leader_priority;
+pub(crate) mod reserve;
+pub(crate) mod spare_segment;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use install::Ingestion;
 use tinykv_engine::{Engine, EngineError, EngineOptions, ErrorKind, GroupRecovery, Recovery};
 use tinykv_lsm::Lsm;
 use tinykv_process::failure::Failure;
@@ -11,7 +19,6 @@ use tinykv_raft::{Entry, GroupId, LogIndex};
 use tinykv_replica::{InstallRecord, RecoveredReplica, RecoveredTombstone, StateMachine};
 use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalReader};
 
-use crate::install::{self, Ingestion};
 use crate::transport::snapshot::SnapshotFiles;
 
 /// Maximum number of entries per group that are loaded into memory at startup.

@@ -2,7 +2,7 @@
 //!
 //! The leader's store appends a check entry to the region's log. Every replica that applies it
 //! computes a checksum of its state and data as of that entry, in the background
-//! ([`tinykv_node::checksum`]), and keeps it to be fetched. The leader's store fetches its own
+//! ([`tinykv_node::regions::checksum`]), and keeps it to be fetched. The leader's store fetches its own
 //! checksum and those of the other peers, and compares them ([`compare`]). All replicas use the
 //! same log index, so writes need not stop. A lagging follower is compared if it reaches that index
 //! before the deadline.
@@ -16,7 +16,7 @@
 //! count as a difference. It is listed with the reason.
 //!
 //! Limits: one check per region at a time, and [`CHECKS_MAX`] checks per leading store. For the
-//! limits on checksums, see [`tinykv_node::checksum`].
+//! limits on checksums, see [`tinykv_node::regions::checksum`].
 
 pub mod compare;
 mod figures;
@@ -28,8 +28,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tinykv_env::Env;
-use tinykv_node::checksum::Sum;
 use tinykv_node::handle::NodeHandle;
+use tinykv_node::regions::checksum::Sum;
 use tinykv_node::transport::Resolver;
 use tinykv_proto::check as pb;
 use tinykv_proto::check::check_client::CheckClient;

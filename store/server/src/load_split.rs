@@ -28,8 +28,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tinykv_keys::RoutingKey;
-use tinykv_node::directory::RegionEntry;
-use tinykv_node::traffic::reservoir::{Reservoir, Sample};
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::directory::RegionEntry;
+use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::store::RawLockingRequest;
 
 use crate::checks::RegionError;

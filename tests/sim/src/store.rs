@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_env::SimEnv;
-use tinykv_node::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
@@ -24,16 +24,15 @@ use tinykv_store::reporting::orphans::is_orphan;
 use tinykv_store::splitting::{Places, SplitReason};
 use tinykv_transaction::Timestamp;
 
+use self::collection::Collection;
+use self::life::Life;
+use self::link::Link;
 use super::client::Mark;
 use super::event::Context;
 use super::host::{Host, HostError, Work};
 use super::placement::{Contacts, Reply};
 use super::process::{AnyHost, Process};
 use super::watched::Watched;
-
-use self::collection::Collection;
-use self::life::Life;
-use self::link::Link;
 
 pub(super) use self::space::shortage;
 

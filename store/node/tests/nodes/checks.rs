@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_node::checksum::Sum;
+use tinykv_node::regions::checksum::Sum;
 use tinykv_raft::GroupId;
 use tinykv_replica::testing::engine_key;
 use tinykv_replica::{AdminAction, AdminCommand, Answer, Outcome};

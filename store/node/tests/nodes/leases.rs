@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tinykv_node::handle::NodeHandle;
-use tinykv_node::lease::Lease;
+use tinykv_node::regions::lease::Lease;
 use tinykv_raft::GroupId;
 use tinykv_replica::testing::Map;
 use tinykv_replica::{Answer, Outcome};

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tinykv_keys::engine::Kind;
 use tinykv_keys::memcomparable;
 use tinykv_lsm::LsmError;
-use tinykv_node::traffic::Flow;
+use tinykv_node::regions::traffic::Flow;
 use tinykv_proto::explain::{
     Bucket, OldLocksRequest, OldLocksResponse, RegionTraffic, SampleRequest, SampleResponse,
     activity_server,

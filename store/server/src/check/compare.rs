@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_node::checksum::Sum;
+use tinykv_node::regions::checksum::Sum;
 
 use super::Told;
 

@@ -7,7 +7,7 @@
 //! look evenly spread overall although all future ones fall above the boundary.
 
 use tinykv_keys::{Bounds, RoutingKey, engine};
-use tinykv_node::traffic::reservoir::Sample;
+use tinykv_node::regions::traffic::reservoir::Sample;
 
 /// Minimum number of sampled requests needed to choose a boundary.
 pub const SAMPLES_MIN: usize = 100;

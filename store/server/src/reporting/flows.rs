@@ -1,6 +1,6 @@
 //! Read and write traffic for heartbeats, per region and for the whole store.
 //!
-//! Each region counts its own traffic ([`tinykv_node::traffic`]). Once a second, [`Flows::look`]
+//! Each region counts its own traffic ([`tinykv_node::regions::traffic`]). Once a second, [`Flows::look`]
 //! polls all regions, adds their new traffic to the store's total, and finds those that have become
 //! busy enough to be reported sooner than idle ones. A region without requests costs one comparison
 //! per poll, causes no wakeup and is not reported early.
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_node::directory::RegionEntry;
-use tinykv_node::traffic::Flow;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::regions::traffic::Flow;
 use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 
@@ -172,7 +172,7 @@ impl Flows {
 
 #[cfg(test)]
 mod tests {
-    use tinykv_node::directory::Directory;
+    use tinykv_node::regions::directory::Directory;
     use tinykv_raft::PeerId;
     use tinykv_replica::{Region, RegionChange, RegionState};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_node::slowness::Slowness;
+use tinykv_node::metrics::slowness::Slowness;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};

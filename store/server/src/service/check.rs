@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_node::checksum::Sum;
+use tinykv_node::regions::checksum::Sum;
 use tinykv_proto::check as pb;
 use tinykv_proto::check::check_server::{Check, CheckServer};
 use tinykv_raft::GroupId;

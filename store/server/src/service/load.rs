@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use tinykv_keys::engine;
-use tinykv_node::traffic::Traffic;
-use tinykv_node::traffic::reservoir::Span;
+use tinykv_node::regions::traffic::Traffic;
+use tinykv_node::regions::traffic::reservoir::Span;
 
 use crate::command::Operation;
 use crate::command::locking::Locking;
@@ -116,7 +116,7 @@ fn bytes_of(found: &[(Bytes, Bytes)]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use tinykv_node::traffic::reservoir::{Reservoir, Sample};
+    use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
 
     use super::*;
     use crate::command::Write;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::traffic::Traffic;
+use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::Region;
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::command::Prewrite;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tinykv_lsm::Snapshot;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::directory::RegionEntry;
-use tinykv_node::lease::{Lease, read_in_lease};
-use tinykv_node::traffic::Traffic;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::regions::lease::{Lease, read_in_lease};
+use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::{Answer, Outcome, Region};
 
 use super::blocked::Waiter;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, GroupRecovery, Recovery};
-use tinykv_node::flushed::FlushedIndexes;
+use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::Roster;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tinykv_env::{CrashMode, SimEnv};
-use tinykv_node::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
     Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,

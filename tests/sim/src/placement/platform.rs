@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_env::{Env, SimEnv};
-use tinykv_node::directory::{Directory, RegionView};
+use tinykv_node::regions::directory::{Directory, RegionView};
 use tinykv_placement::core::{Platform, PlatformFuture};
 use tinykv_placement::machine::Machine;
 use tinykv_placement::readiness::Knowledge;

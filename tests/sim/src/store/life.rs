@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tinykv_env::SimEnv;
 use tinykv_node::hooks::Hooks;
-use tinykv_node::leader_priority::Shortage;
-use tinykv_node::slowness::Latencies;
+use tinykv_node::metrics::slowness::Latencies;
+use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_node::transport::{Reach, Unreachable};
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Role};

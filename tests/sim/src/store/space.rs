@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_node::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_raft::LeaderPriority;
 use tinykv_replica::{Event, StateMachine};
 

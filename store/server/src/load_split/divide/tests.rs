@@ -1,6 +1,6 @@
 //! Loads of all kinds, through the reservoir.
 
-use tinykv_node::traffic::reservoir::{Reservoir, Span};
+use tinykv_node::regions::traffic::reservoir::{Reservoir, Span};
 
 use super::*;
 use crate::space::Space;

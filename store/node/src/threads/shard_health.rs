@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::moment::Moment;
+use crate::metrics::moment::Moment;
 
 /// Run time above which a shard counts as stuck. It has then missed an election timeout, so its
 /// active groups elect other leaders.

@@ -17,12 +17,12 @@ use tinykv_replica::{
     SnapshotSend, StateMachine, ValueFetch,
 };
 
-use crate::checksum::{Checksums, NotSummed, Summing};
-use crate::directory::Directory;
-use crate::fatal_errors::{FatalErrors, will_pass};
-use crate::inbox::Inbox;
-use crate::install::{self, Ingestion};
+use super::inbox::Inbox;
 use crate::pool::{Pool, Turn};
+use crate::regions::checksum::{Checksums, NotSummed, Summing};
+use crate::regions::directory::Directory;
+use crate::storage::fatal_errors::{FatalErrors, will_pass};
+use crate::storage::install::{self, Ingestion};
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
 /// Number of attempts after which an error other than a lack of resources counts as permanent.

@@ -15,14 +15,14 @@ use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{InstallRecord, PersistToken, SnapshotHandle};
 use tinykv_wal::{Batch, Record, Wal, WalError};
 
-use crate::fatal_errors::FatalErrors;
+use super::throttle::Throttle;
+use super::wal_queue::{WalQueue, WalWork};
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;
-use crate::spare_segment::SpareSegment;
-use crate::throttle::Throttle;
+use crate::storage::fatal_errors::FatalErrors;
+use crate::storage::spare_segment::SpareSegment;
 use crate::transport::Transport;
 use crate::transport::snapshot::SnapshotFiles;
-use crate::wal_queue::{WalQueue, WalWork};
 
 /// Interval between rounds of log maintenance.
 const MAINTAIN_INTERVAL: Duration = Duration::from_millis(100);

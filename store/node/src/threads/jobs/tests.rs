@@ -17,9 +17,9 @@ use tinykv_wal::{Batch, Record, Wal};
 use tokio::runtime::Handle;
 
 use super::*;
-use crate::inbox::Item;
 use crate::metrics::NodeMetrics;
 use crate::storage::Storage;
+use crate::threads::inbox::Item;
 use crate::transport::{Destination, Resolver, Sink, Transport};
 
 const GROUP: GroupId = GroupId(5);

@@ -16,8 +16,8 @@ use parking_lot::{Condvar, Mutex};
 use tinykv_replica::{Event, PeerMessage, Shard, StateMachine, WaiterId};
 use tokio::sync::oneshot;
 
+use super::waiters::Reply;
 use crate::transport::message_size;
-use crate::waiters::Reply;
 
 /// Maximum size of the Raft messages queued for one shard, in bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -137,7 +137,7 @@ impl Throttle {
     }
 
     /// Returns whether there has been no space for writes for some time
-    /// ([`crate::leader_priority`]).
+    /// ([`crate::storage::leader_priority`]).
     pub(crate) fn is_out_of_space(&self) -> bool {
         self.is_out_of_space.load(Ordering::Relaxed)
     }

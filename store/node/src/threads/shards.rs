@@ -7,12 +7,12 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, PeerMessage, StateMachine, StoreId};
 
-use crate::inbox::Inbox;
-use crate::shard_health::ShardHealth;
-use crate::shard_map::ShardMap;
-use crate::throttle::Throttle;
+use super::inbox::Inbox;
+use super::shard_health::ShardHealth;
+use super::shard_map::ShardMap;
+use super::throttle::Throttle;
+use super::wal_thread::Notice;
 use crate::transport::Sink;
-use crate::wal_thread::Notice;
 
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {

@@ -13,9 +13,9 @@ use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
 use tokio::sync::watch;
 
-use crate::lease::{Lease, LeaseCell};
-use crate::timeline::Timeline;
-use crate::traffic::Traffic;
+use super::lease::{Lease, LeaseCell};
+use super::timeline::Timeline;
+use super::traffic::Traffic;
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]

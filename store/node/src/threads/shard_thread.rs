@@ -13,19 +13,19 @@ use tinykv_replica::{
 };
 use tokio::sync::watch;
 
-use crate::directory::Directory;
-use crate::fatal_errors::{FatalErrors, wait_for_shortage};
+use super::inbox::{Inbox, Item};
+use super::jobs::Jobs;
+use super::shard_health::ShardHealth;
+use super::shard_map::ShardMap;
+use super::shards::Shards;
+use super::waiters::{Waiters, refuse};
+use super::wal_queue::WalQueue;
 use crate::hooks::Hooks;
-use crate::inbox::{Inbox, Item};
-use crate::jobs::Jobs;
 use crate::metrics::NodeMetrics;
 use crate::pool::PoolWatch;
-use crate::shard_health::ShardHealth;
-use crate::shard_map::ShardMap;
-use crate::shards::Shards;
+use crate::regions::directory::Directory;
+use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::transport::Transport;
-use crate::waiters::{Waiters, refuse};
-use crate::wal_queue::WalQueue;
 
 /// The state of a shard's thread.
 pub(crate) struct ShardThread<S: StateMachine> {

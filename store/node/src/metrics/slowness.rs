@@ -13,7 +13,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::moment::Moment;
+use super::moment::Moment;
 
 /// The highest latencies that count as normal, for commands and for syncs.
 const COMMAND_NORMAL: Duration = Duration::from_millis(100);

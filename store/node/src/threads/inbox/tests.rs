@@ -8,7 +8,7 @@ use tinykv_replica::testing::Map;
 use tinykv_replica::{Outcome, Peer, PeerBody, PersistToken, Refusal, RegionEpoch, StoreId};
 
 use super::*;
-use crate::waiters::refuse;
+use crate::threads::waiters::refuse;
 
 fn append(bytes: usize) -> PeerMessage {
     let (from, to) = (PeerId(1), PeerId(2));

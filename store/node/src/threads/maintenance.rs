@@ -17,13 +17,13 @@ use tinykv_process::spawn::Threads;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, StateMachine};
 
-use crate::fatal_errors::{FatalErrors, is_disk_full};
-use crate::flushed::FlushedIndexes;
-use crate::leader_priority::Shortage;
+use super::shards::Shards;
+use super::throttle::Throttle;
 use crate::pool::Pool;
-use crate::reserve::{Reserve, Usage};
-use crate::shards::Shards;
-use crate::throttle::Throttle;
+use crate::storage::fatal_errors::{FatalErrors, is_disk_full};
+use crate::storage::flushed::FlushedIndexes;
+use crate::storage::leader_priority::Shortage;
+use crate::storage::reserve::{Reserve, Usage};
 
 /// Maximum time that an idle worker waits for a change of the tree before it checks for work
 /// anyway. Work that no change signals is scheduled by [`tinykv_lsm::Lsm::work_due_in`].

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tinykv_replica::LogWrite;
 
-use crate::throttle::Throttle;
+use super::throttle::Throttle;
 use crate::transport::message_size;
 
 /// The log write produced by one run of a shard.

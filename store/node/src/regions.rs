@@ -1,0 +1,10 @@
+//! The state of each local region that threads other than its shard may read.
+//!
+//! The [`directory`] finds a region by id or key. Each entry has the region's [`lease`] and [`traffic`].
+//! The [`timeline`] keeps recent events, and [`checksum`] the results of consistency checks.
+
+pub mod checksum;
+pub mod directory;
+pub mod lease;
+pub mod timeline;
+pub mod traffic;
