@@ -111,9 +111,6 @@ pub enum Refused {
     /// The request uses an unsupported part of TiKV's transaction protocol.
     #[error("TinyKV does not serve {0}")]
     NotServed(&'static str),
-    /// A backup's location, or a file in it, cannot be used.
-    #[error(transparent)]
-    Backup(#[from] tinykv_backup::Error),
     /// See [`crate::raw::read::Unanswered::BelowSafePoint`].
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,

@@ -106,6 +106,8 @@ pub enum Failed {
     Region(RegionError),
     /// The request is invalid, regardless of the store and the time.
     Refused(Refused),
+    /// A backup's location, or a file in it, cannot be used.
+    Backup(tinykv_backup::Error),
     /// The engine failed to read. This needs an operator's attention.
     Broken(String),
 }
@@ -132,7 +134,7 @@ impl Failed {
     /// Returns a short description that contains no key, for logs and the timeline.
     fn summary(&self) -> &'static str {
         match self {
-            Failed::Refused(_) => "a bad request",
+            Failed::Refused(_) | Failed::Backup(_) => "a bad request",
             Failed::Broken(_) => "damaged data",
             Failed::Region(error) => match error {
                 RegionError::StoreNotMatch { .. }
@@ -163,9 +165,11 @@ impl Failed {
                 text: convert::text(&error),
                 region_error: Some(convert::error_to_proto(&error, asker)),
             }),
-            Failed::Refused(Refused::Backup(tinykv_backup::Error::Outage(text))) => {
-                Err(Status::unavailable(text))
-            }
+            Failed::Backup(tinykv_backup::Error::Outage(text)) => Err(Status::unavailable(text)),
+            Failed::Backup(error) => Ok(Told {
+                region_error: None,
+                text: error.to_string(),
+            }),
             Failed::Refused(refused) => Ok(Told {
                 region_error: None,
                 text: refused.to_string(),

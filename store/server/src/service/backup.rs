@@ -36,6 +36,6 @@ impl Calls {
 
 impl From<tinykv_backup::Error> for Failed {
     fn from(error: tinykv_backup::Error) -> Failed {
-        Failed::Refused(error.into())
+        Failed::Backup(error)
     }
 }

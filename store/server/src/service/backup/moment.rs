@@ -84,6 +84,7 @@ impl Calls {
             Failed::Region(RegionError::Busy { reason, .. }) => Status::unavailable(reason),
             Failed::Region(_) => Status::unavailable("a region or its leader changed"),
             Failed::Refused(refused) => Status::failed_precondition(refused.to_string()),
+            Failed::Backup(error) => Status::failed_precondition(error.to_string()),
             Failed::Broken(reason) => Status::data_loss(reason),
         })
     }
