@@ -33,9 +33,12 @@ EDGES = {
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
 EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access"}
-EDGES["tinykv-store"] = BELOW_NODE | {"keys", "client", "command", "redis", "transaction", "backup"}
+EDGES["tinykv-machine"] = {"command", "transaction", "replica", "lsm", "raft", "keys", "env"}
+EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys"}
+EDGES["tinykv-store"] = BELOW_NODE | {"machine", "keys", "client", "command", "redis", "transaction", "backup"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup", "checker"}
+EDGES["tinykv-ctl"] |= {"offline"}
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
@@ -60,6 +63,7 @@ UNREACHABLE = {
     "tinykv-replica": {"tokio", "tonic", "prost"},
     "tinykv-transaction": {"tokio", "tonic", "prost"},
     "tinykv-command": {"tokio", "tonic", "prost"},
+    "tinykv-machine": {"tokio", "tonic", "prost"},
     "tinykv-lsm": {"tokio", "tonic", "prost"},
     "tinykv-wal": {"tokio", "tonic", "prost"},
     "tinykv-engine": {"tokio", "tonic", "prost"},
@@ -75,6 +79,7 @@ BANNED = {
     "store/replica/src": PURE,
     "store/transaction/src": PURE,
     "store/command/src": PURE,
+    "store/machine/src": PURE,
     "store/lsm/src": SHELLED,
     "store/wal/src": SHELLED,
     "store/engine/src": SHELLED,

@@ -8,14 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_command::transaction::Change;
+use tinykv_command::{Operation, Percolator};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
+use tinykv_machine::limits::COMMAND_BYTES_MAX;
 use tinykv_process::memory::{Memory, Room, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::checks::RegionError;
-use crate::command::transaction::Change;
-use crate::command::{Operation, Percolator};
-use crate::limits::COMMAND_BYTES_MAX;
 use crate::platform::PlatformFuture;
 
 /// Fixed cost of a command in bytes, added to its length.

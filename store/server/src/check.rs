@@ -28,6 +28,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tinykv_env::Env;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::checksum::Sum;
 use tinykv_node::transport::Resolver;
@@ -40,7 +41,6 @@ use tinykv_replica::{
 use tonic::Request;
 use tonic::transport::Endpoint;
 
-use crate::machine::RawMachine;
 use compare::Compared;
 use figures::{Ended, Figures};
 
@@ -94,7 +94,7 @@ pub struct Checker {
 }
 
 struct Shared {
-    node: NodeHandle<RawMachine>,
+    node: NodeHandle<StoreMachine>,
     env: Arc<dyn Env>,
     stores: Arc<dyn Resolver>,
     under_way: Mutex<BTreeSet<GroupId>>,
@@ -116,7 +116,7 @@ impl Drop for UnderWay<'_> {
 impl Checker {
     /// Creates a checker with no checks in progress.
     pub fn new(
-        node: NodeHandle<RawMachine>,
+        node: NodeHandle<StoreMachine>,
         env: Arc<dyn Env>,
         stores: Arc<dyn Resolver>,
     ) -> Checker {

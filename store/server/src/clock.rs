@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::value::PlacementTime;
+use tinykv_command::value::PlacementTime;
 
 /// A clock that is ahead of placement runs slower by one part in `SLEW`.
 const SLEW: u32 = 10;

@@ -9,6 +9,7 @@ use std::path::Path;
 use bytes::Bytes;
 use tinykv_env::{Env, OsEnv};
 use tinykv_lsm::{Ingest, Lsm, LsmOptions, Snapshot};
+use tinykv_machine::space;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_checked};
 use tinykv_proto::backup::ManageRequest;
@@ -16,7 +17,6 @@ use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
 
 use crate::reporting::Reporting;
 use crate::service::Calls;
-use crate::space;
 
 const INHERITED: &str = "INHERITED";
 

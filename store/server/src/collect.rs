@@ -17,8 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Command, Operation};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
+use tinykv_machine::space;
 use tinykv_node::handle::Target;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::kvrpcpb as pb;
@@ -26,12 +29,9 @@ use tinykv_replica::{Command as Envelope, Outcome, Region};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Gone;
 
-use crate::command::{Command, Operation};
 use crate::platform::{Platform, RegionAnswer, RegionCall};
 use crate::raw_locks::published;
 use crate::reporting::Reporting;
-use crate::space;
-use crate::value::PlacementTime;
 
 /// Maximum number of locks scanned in one call.
 const LOCKS_AT_ONCE: u32 = 256;

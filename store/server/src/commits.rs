@@ -24,12 +24,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tinykv_machine::mvcc::KeyRange;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::GroupId;
 use tinykv_transaction::Timestamp;
 use tokio::sync::watch;
-
-use crate::versions::KeyRange;
 
 /// The commits in flight, and the latest timestamp that this store has seen.
 #[derive(Debug, Default)]

@@ -22,18 +22,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Command, Operation};
 use tinykv_engine::EngineOptions;
 use tinykv_lsm::{CompactionFilter, Lsm, LsmError, Snapshot};
+use tinykv_machine::apply::{MachineState, is_garbage};
+use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Command as Envelope, RegionEpoch, RegionState};
 
-use crate::command::{Command, Operation};
-use crate::machine::{MachineState, is_garbage};
 use crate::reporting::Reporting;
-use crate::space;
-use crate::value::{PlacementTime, StoredValue};
 
 /// Interval at which the cutoffs are reloaded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

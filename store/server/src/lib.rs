@@ -42,13 +42,6 @@
 //!   values, commands and responses ([`limits`]) are limited. At a limit, requests wait briefly and
 //!   are then refused.
 
-pub use tinykv_command::{self as command, value};
-
-pub mod limits;
-pub mod space;
-
-pub mod machine;
-
 pub mod admission;
 pub mod checks;
 pub mod clock;
@@ -58,11 +51,9 @@ pub mod deadlocks;
 pub mod lock_waits;
 pub mod long_reads;
 pub mod outcome;
-pub mod raw;
 mod raw_locks;
 pub mod service;
 pub mod timestamps;
-pub mod versions;
 
 mod own_regions;
 
@@ -79,10 +70,7 @@ mod backups;
 pub mod check;
 mod cloning;
 pub mod expiry;
-pub mod probe;
 mod watchers;
-
-pub mod offline;
 
 pub mod config;
 mod run;

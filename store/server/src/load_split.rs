@@ -28,6 +28,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tinykv_keys::RoutingKey;
+use tinykv_machine::space;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
 use tinykv_raft::GroupId;
@@ -35,7 +36,6 @@ use tinykv_replica::Region;
 
 use crate::reporting::Reporting;
 use crate::reporting::flows::Found;
-use crate::space;
 use crate::splitting::{Places, SplitReason};
 use divide::NotDivided;
 use watch::{Rate, Step, Thresholds, Watch};

@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tinykv_command::value::PlacementTime;
 use tinykv_transaction::Timestamp;
-
-use crate::value::PlacementTime;
 
 /// Minimum age of a read timestamp for it to be tracked, in milliseconds.
 const AGE_MS_MIN: u64 = 60_000;

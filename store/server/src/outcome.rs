@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
+use tinykv_machine::raw::read::Unanswered;
 use tinykv_raft::GroupId;
 use tinykv_replica::{BusyReason, Doubt, Refusal};
 
 use crate::checks::{RegionError, Target};
-use crate::raw::read::Unanswered;
 
 /// Suggested retry delay for a read that failed for lack of system resources.
 const SHORTAGE_WAIT: Duration = Duration::from_millis(50);

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use tinykv_client::routing::{Point, Route, StoreId};
 use tinykv_client::{OwnStore, RouteFallback, wire};
 use tinykv_keys::Asker;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_replica as replica;
 use tonic::codegen::Service;
 use tonic::service::Routes;
 
-use crate::machine::RawMachine;
 use crate::placement::Stores;
 use crate::service::convert::{peer_to_proto, region_to_proto};
 
 /// The routing information that a store has locally.
 pub(crate) struct OwnRegions {
     /// The node with this store's regions.
-    pub(crate) node: NodeHandle<RawMachine>,
+    pub(crate) node: NodeHandle<StoreMachine>,
     /// The addresses of the other stores.
     pub(crate) stores: Arc<Stores>,
     /// This store's address.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use tinykv_backup::Place;
+use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_node::handle::Target;
@@ -30,7 +31,6 @@ use tinykv_transaction::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use crate::command::Reply;
 use crate::placement::CallError;
 
 pub(crate) use node::NodePlatform;

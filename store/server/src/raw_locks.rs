@@ -1,4 +1,4 @@
-//! Cross-region transactions on raw keys. [`crate::command::locking`] describes the protocol.
+//! Cross-region transactions on raw keys. [`tinykv_command::locking`] describes the protocol.
 //!
 //! The store that receives the client's request is the [`coordinator`]. If it crashes, the
 //! [`sweeper`] on the store that leads the primary key's region ends the transaction. Both reach
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use tinykv_command::Operation;
+use tinykv_command::locking::{Answer, Decision, Locking, Owner, Status};
+use tinykv_machine::apply::MachineState;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::store::RawLockingRequest;
 
 use crate::checks::RegionError;
-use crate::command::Operation;
-use crate::command::locking::{Answer, Decision, Locking, Owner, Status};
-use crate::machine::MachineState;
 use crate::platform::Platform;
 use crate::service::{Calls, Failed};
 

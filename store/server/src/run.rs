@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 use tinykv_client::{LeaderCalls, Options, RawClient};
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
@@ -42,7 +43,6 @@ use crate::clock::PlacementClock;
 use crate::config::{Settings, Switch};
 use crate::expiry::{self, Expiry};
 use crate::load_split;
-use crate::machine::RawMachine;
 use crate::own_regions::OwnRegions;
 use crate::placement::{Placement, Stores, call_failure};
 use crate::platform::NodePlatform;
@@ -146,7 +146,7 @@ struct Listeners {
 struct Store {
     settings: Settings,
     env: Arc<dyn Env>,
-    node: Node<RawMachine>,
+    node: Node<StoreMachine>,
     /// Whether peers may have been lost because of log damage.
     was_damaged: bool,
     placement: Arc<Placement>,
@@ -189,7 +189,7 @@ impl Store {
             storage,
             options: node_options(&settings, &shares),
             shard: shard_config(&settings, StoreId(identity.member_id)),
-            factory: Arc::new(|_| RawMachine),
+            factory: Arc::new(|_| StoreMachine),
             resolver: stores.clone(),
             hooks: Arc::<ChangedRegions>::clone(&changed_regions),
             runtime: Handle::current(),
@@ -394,7 +394,7 @@ fn members(settings: &Settings) -> Vec<String> {
 fn own_client(
     settings: &Settings,
     listening_on: SocketAddr,
-    (node, routes): (NodeHandle<RawMachine>, Routes),
+    (node, routes): (NodeHandle<StoreMachine>, Routes),
     stores: Arc<Stores>,
 ) -> RawClient {
     let own_address = settings.advertised(listening_on);
@@ -453,7 +453,7 @@ fn serve_resp(
 }
 
 /// Returns the function that computes the `/health` response.
-fn health(told: Arc<Told>, node: NodeHandle<RawMachine>) -> impl Fn() -> Health {
+fn health(told: Arc<Told>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
     let answer = |healthy, message: &str| Health {
         healthy,
         message: message.to_owned(),

@@ -22,8 +22,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_keys::{Asker, RoutingKey};
 use tinykv_lsm::LsmError;
-use tinykv_proto::pdpb::SplitRefusal;
-use tinykv_proto::{metapb, pdpb};
+use tinykv_machine::space;
+use tinykv_proto::metapb;
+use tinykv_proto::pdpb::{self, SplitRefusal};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Answer, Doubt, Outcome, Refusal, Region, RegionEpoch, SplitIds};
 
@@ -31,7 +32,6 @@ use crate::placement::CallError;
 use crate::platform::Platform;
 use crate::reporting::ChangedRegions;
 use crate::service::region_to_proto;
-use crate::space;
 
 pub use pdpb::SplitReason;
 

@@ -80,7 +80,7 @@ impl Timestamps {
     pub fn cover(&self, region: GroupId, leadership: (Term, u64)) {
         let before = self.leaderships.lock().insert(region, leadership);
         if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {
-            crate::probe::hit("timestamp_drawn_for_a_new_range");
+            tinykv_machine::probe::hit("timestamp_drawn_for_a_new_range");
         }
     }
 }

@@ -11,7 +11,9 @@ use futures::{StreamExt, stream};
 use parking_lot::RwLock;
 use prost::Message;
 use tinykv_access::{Family, Level};
+use tinykv_command::value::StoredValue;
 use tinykv_lsm::{OriginId, TableImage};
+use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
 use tinykv_proto::store::changes_server::Changes;
 use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
@@ -22,8 +24,6 @@ use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 
 use crate::reporting::Reporting;
-use crate::space::Space;
-use crate::value::StoredValue;
 
 const WATCHERS_MAX: usize = 16;
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tinykv_client::placement::Link;
 use tinykv_client::{Bytes, LeaderCalls, Timestamp};
+use tinykv_command::Operation;
+use tinykv_command::locking::{Answer, Claim, Decision, Intent, Locking, Preparation};
+use tinykv_command::value::StoredValue;
 use tinykv_keys::memcomparable;
 use tinykv_proto::store::RawLockingRequest;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_proto::{kvrpcpb, pdpb};
-use tinykv_store::command::Operation;
-use tinykv_store::command::locking::{Answer, Claim, Decision, Intent, Locking, Preparation};
-use tinykv_store::value::StoredValue;
 use tonic::transport::Channel;
 
 use crate::Cluster;

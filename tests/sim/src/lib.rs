@@ -153,7 +153,7 @@ pub fn run(seed: u64, profile: Profile, keep_trace: bool) -> Outcome {
 pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
     let mut world = world::World::new(seed, setup, keep_trace);
     let life = std::panic::AssertUnwindSafe(|| world.run());
-    let (ended, probes) = tinykv_store::probe::collect(|| std::panic::catch_unwind(life));
+    let (ended, probes) = tinykv_machine::probe::collect(|| std::panic::catch_unwind(life));
     let violation = ended.unwrap_or_else(|panic| {
         let text = panic
             .downcast_ref::<String>()

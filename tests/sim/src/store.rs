@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_env::SimEnv;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
-use tinykv_store::machine::RawMachine;
 use tinykv_store::reporting::orphans::is_orphan;
 use tinykv_store::splitting::{Places, SplitReason};
 use tinykv_transaction::Timestamp;
@@ -43,7 +43,7 @@ const ORDER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One store of the cluster.
 pub(super) struct Store {
-    pub(super) host: Host<Watched<RawMachine>>,
+    pub(super) host: Host<Watched<StoreMachine>>,
     /// Writes of clients that the shard has yet to answer.
     writes: BTreeMap<WaiterId, Mark>,
     /// The connection to placement, if there is any.
@@ -63,7 +63,7 @@ pub(super) struct Store {
 
 impl Store {
     /// A store that reports to these members of placement.
-    pub(super) fn new(host: Host<Watched<RawMachine>>, members: Contacts) -> Store {
+    pub(super) fn new(host: Host<Watched<StoreMachine>>, members: Contacts) -> Store {
         let env = SimEnv::new(host.id.0);
         env.set_capacity(Some(1 << 40));
         Store {
@@ -248,7 +248,7 @@ impl Process for Store {
         self.shortage = shortage();
         self.reset_collection();
         self.host
-            .start(context, Box::new(|_| Watched(RawMachine)))?;
+            .start(context, Box::new(|_| Watched(StoreMachine)))?;
         let running = self.host.running.as_ref();
         self.life =
             running.map(|it| Life::new(&self.host, it, &self.env, &self.link, &context.backups));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use serde::Serialize;
-use tinykv_store::offline::{Blocked, Continued, Recovery};
+use tinykv_offline::{Blocked, Continued, Recovery};
 
 use super::{Failure, Global};
 use crate::output::{self, Output};

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use tinykv_env::SimEnv;
 use tinykv_lsm::{LsmOptions, WriteBatch};
+use tinykv_machine::space::Space;
 use tinykv_replica::Region;
 
 use super::*;
-use crate::space::Space;
 
 /// A tree with the filter, and two regions that meet at `m`.
 struct Store {

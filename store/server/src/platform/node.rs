@@ -9,8 +9,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use tinykv_backup::Place;
 use tinykv_client::LeaderCalls;
+use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::{NodeHandle, Target};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
@@ -26,13 +28,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
-use crate::command::Reply;
-use crate::machine::RawMachine;
 use crate::placement::Placement;
 
 /// The platform implementation of a real store process.
 pub(crate) struct NodePlatform {
-    pub(crate) node: NodeHandle<RawMachine>,
+    pub(crate) node: NodeHandle<StoreMachine>,
     pub(crate) env: Arc<dyn Env>,
     pub(crate) placement: Arc<Placement>,
     /// Sends requests to region leaders on any store.

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tinykv_command::locking::{
+    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
+};
+use tinykv_command::transaction::{Transacted, Transaction};
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::apply::take_steps;
+use tinykv_machine::limits::ANSWER_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use super::{FINISH_TIME_MAX, Participants, UNANSWERED};
 use crate::checks::RegionError;
-use crate::command::locking::{
-    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
-};
-use crate::command::transaction::{Transacted, Transaction};
-use crate::limits::ANSWER_BYTES_MAX;
-use crate::machine::take_steps;
-use crate::value::PlacementTime;
 
 /// Maximum bytes of keys and intents in one prepare command, unless a single intent is larger.
 const PREPARE_BYTES_MAX: usize = 4 << 20;

@@ -11,17 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tinykv_command::Operation;
+use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
+use tinykv_machine::space;
 use tinykv_replica::Region;
 
 use super::{FINISH_TIME_MAX, Participants, published};
 use crate::collect::{look, propose};
-use crate::command::Operation;
-use crate::command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
 use crate::platform::Platform;
 use crate::reporting::Reporting;
-use crate::space;
 
 /// Number of sweeps per lock lifetime.
 const SWEEPS_PER_LIFE: u32 = 4;

@@ -188,7 +188,7 @@ impl Reporter {
         heartbeat.approximate_size = contents.bytes;
         heartbeat.set_split_refusal(self.reporting.splitter.take_refusal(region.id));
         let lsm = self.reporting.platform.lsm();
-        let ranges = crate::space::ranges(region).into_iter();
+        let ranges = tinykv_machine::space::ranges(region).into_iter();
         let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
         heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
         Some(heartbeat)

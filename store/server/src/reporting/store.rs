@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tinykv_command::value::PlacementTime;
 use tinykv_node::metrics::slowness::Slowness;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
@@ -13,7 +14,6 @@ use super::tombstones::{self, Turn};
 use super::{Reporting, version};
 use crate::load_split::watch::Thresholds;
 use crate::placement::{CallError, directory_failure};
-use crate::value::PlacementTime;
 
 /// Interval between heartbeats, unless placement requests another.
 const INTERVAL: Duration = Duration::from_secs(1);

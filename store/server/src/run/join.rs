@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tinykv_env::Env;
 use tinykv_keys::Asker;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::DataDir;
@@ -18,7 +19,6 @@ use tinykv_replica::{Birth, StoreId};
 use crate::bootstrap::Plan;
 use crate::cloning;
 use crate::config::Settings;
-use crate::machine::RawMachine;
 use crate::placement::{CallError, Placement, call_failure, directory_failure};
 use crate::service::region_to_proto;
 
@@ -104,7 +104,7 @@ pub(super) fn card(
 pub(super) async fn found(
     placement: &Placement,
     card: &metapb::Store,
-    node: &NodeHandle<RawMachine>,
+    node: &NodeHandle<StoreMachine>,
     env: &dyn Env,
     data_dir: &Path,
     stop: &Stop,
@@ -126,7 +126,7 @@ pub(super) async fn found(
 struct Founding<'a> {
     placement: &'a Placement,
     card: &'a metapb::Store,
-    node: &'a NodeHandle<RawMachine>,
+    node: &'a NodeHandle<StoreMachine>,
     env: &'a dyn Env,
     data_dir: &'a Path,
     stop: &'a Stop,

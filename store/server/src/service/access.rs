@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tinykv_access::Family::{self, Transactional};
 use tinykv_access::Grant;
 use tinykv_access::Level::{self, Admin, Read, Write};
+use tinykv_machine::space::Space;
 use tinykv_process::security::{Denial, Session};
 use tinykv_proto::{backup, kvrpcpb as pb, store};
 use tonic::Request;
 
 use super::tikv_calls::{bounded, order};
 use super::{Calls, convert, transact};
-use crate::space::Space;
 
 /// A request whose caller can be authorized before anything is read or proposed.
 pub trait Guarded {

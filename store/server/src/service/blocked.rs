@@ -9,13 +9,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tinykv_command::locking::Blocker;
 use tinykv_lsm::Cached;
 use tinykv_raft::GroupId;
 use tinykv_transaction::Timestamp;
 
 use super::Calls;
 use crate::checks::{RegionError, Target};
-use crate::command::locking::Blocker;
 use crate::lock_waits::{LockWait, LockWaits, Turn};
 
 /// Interval at which a waiter polls the lock if it is not woken.

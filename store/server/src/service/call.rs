@@ -8,8 +8,10 @@ use std::future::Future;
 use std::time::Duration;
 
 use tinykv_keys::Asker;
-use tinykv_proto::kvrpcpb::{self as pb, Context};
-use tinykv_proto::{backup, store};
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::space::Space;
+use tinykv_proto::kvrpcpb::Context;
+use tinykv_proto::{backup, kvrpcpb as pb, store};
 use tinykv_raft::GroupId;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -18,8 +20,6 @@ use super::access::Guarded;
 use super::{Calls, Failed, Told, convert, deadline};
 use crate::activity::Served;
 use crate::checks::Target;
-use crate::limits::{self, Refused};
-use crate::space::Space;
 
 /// A request message, with its routing context and a response type that can carry a failure.
 pub trait Message {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_keys::Asker;
+use tinykv_machine::limits::Refused;
+use tinykv_machine::space::{self, Space};
 use tinykv_proto::{errorpb, kvrpcpb, metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 use tinykv_transaction::Timestamp;
 
 use crate::checks::{RegionError, Target};
-use crate::limits::Refused;
-use crate::space::{self, Space};
 
 /// Extracts a request's target from its context. Missing fields become 0, which matches nothing.
 pub fn target(context: Option<&kvrpcpb::Context>) -> Target {

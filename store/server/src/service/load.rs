@@ -5,14 +5,13 @@
 //! as one, because a split between them would not make the call cheaper for the client.
 
 use bytes::Bytes;
+use tinykv_command::Operation;
+use tinykv_command::locking::Locking;
 use tinykv_keys::engine;
+use tinykv_machine::raw::ranges::Range;
+use tinykv_machine::space::Space;
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_node::regions::traffic::reservoir::Span;
-
-use crate::command::Operation;
-use crate::command::locking::Locking;
-use crate::raw::ranges::Range;
-use crate::space::Space;
 
 pub(super) fn on_get(traffic: &Traffic, space: Space, key: &Bytes, value: Option<&Bytes>) {
     let bytes = value.map_or(0, |value| key.len() + value.len());
@@ -119,7 +118,7 @@ mod tests {
     use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
 
     use super::*;
-    use crate::command::Write;
+    use tinykv_command::Write;
 
     fn pair(key: &'static str, value: &'static str) -> (Bytes, Bytes) {
         (Bytes::from(key), Bytes::from(value))

@@ -1,5 +1,6 @@
 //! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
 
+use tinykv_machine::limits;
 use tinykv_process::memory::DECODE_BYTES_MAX;
 use tinykv_proto::store as pb;
 use tinykv_proto::store::store_server::{Store, StoreServer};
@@ -7,7 +8,6 @@ use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
 use super::Calls;
-use crate::limits;
 
 pub(super) fn server(calls: Calls) -> StoreServer<Calls> {
     StoreServer::new(calls)

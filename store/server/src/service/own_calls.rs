@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::{Condition, Conflict, Expiry, NewExpiry, Reply};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::ranges::Range;
 use tinykv_proto::store as pb;
 
 use super::call::{Call, Destination};
 use super::raw::time_left;
 use super::{Calls, Failed};
-use crate::command::{Condition, Conflict, Expiry, NewExpiry, Reply};
-use crate::limits::Refused;
-use crate::raw::plan;
-use crate::raw::ranges::Range;
 
 impl Call for pb::RawCountRequest {
     const IS_READ: bool = true;

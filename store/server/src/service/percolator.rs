@@ -3,6 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Operation, Reply};
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::read::{Order, Unanswered, View};
+use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::Region;
@@ -16,14 +23,7 @@ use super::read::First;
 use super::write::Chooser;
 use super::{Calls, Failed, load};
 use crate::checks::RegionError;
-use crate::command::{Operation, Reply};
 use crate::commits::Wanted;
-use crate::limits::{self, Refused};
-use crate::raw::plan;
-use crate::raw::read::{Order, Unanswered, View};
-use crate::space::{self, Space};
-use crate::value::PlacementTime;
-use crate::versions::{KeyRange, Shown};
 
 /// Maximum number of keys per log entry, for requests that may name any number. Each key is looked
 /// up when the entry is applied.

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::raw::read::Order;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal, RolledBack, Secondaries, Status};
 use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutation, Prewrite};
@@ -16,10 +19,7 @@ use super::call::{Call, Destination};
 use super::percolator_errors::{error, lock_info, locked};
 use super::{Calls, Failed};
 use crate::commits::Wanted;
-use crate::limits::{self, Refused};
 use crate::platform::{RegionAnswer, RegionCall};
-use crate::raw::read::Order;
-use crate::versions::{KeyRange, Shown};
 
 impl Call for pb::GetRequest {
     const IS_READ: bool = true;

@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::mvcc::{KeyRange, Shown};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::command::{Assertion, LockKeys};
@@ -15,9 +17,7 @@ use super::percolator::Outcome;
 use super::percolator_errors::{deadlock, error};
 use super::{Calls, Failed};
 use crate::commits::Wanted;
-use crate::limits::{self, Refused};
 use crate::lock_waits::{LockWait, Turn};
-use crate::versions::{KeyRange, Shown};
 
 /// Maximum wait for a locked key, as in TiKV. Clients resolve the lock of a dead transaction only
 /// after the store has responded, and retry if they want to wait longer.

@@ -4,6 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::transaction::{Change, NextExpiry};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{NewExpiry, Operation, Reply, Swap};
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::raw::ranges::{Checksum, Each, Range};
+use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Values};
+use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::Region;
 
@@ -12,13 +19,6 @@ use super::call::Destination;
 use super::read::First;
 use super::{Calls, Failed, load};
 use crate::checks::RegionError;
-use crate::command::transaction::{Change, NextExpiry};
-use crate::command::{NewExpiry, Operation, Reply, Swap};
-use crate::limits::{self, Refused};
-use crate::raw::ranges::{Checksum, Each, Range};
-use crate::raw::read::{Counted, Order, Scan, Scanned, Values};
-use crate::space::Space;
-use crate::value::{PlacementTime, StoredValue};
 
 /// The parameters of a client's scan request.
 #[derive(Clone, Debug)]

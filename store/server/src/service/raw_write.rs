@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::locking::{Answer, Locking, Status};
+use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::{Command, CommandError, Operation, Reply};
 use tinykv_keys::engine;
+use tinykv_machine::limits::{Refused, TRANSACTION_STEPS_MAX};
+use tinykv_machine::raw::plan;
+use tinykv_machine::space::Space;
 use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
 use super::call::{Call, Destination};
 use super::{Calls, Failed, transact};
 use crate::checks::RegionError;
-use crate::command::locking::{Answer, Locking, Status};
-use crate::command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
-use crate::command::{Command, CommandError, Operation, Reply};
-use crate::limits::{Refused, TRANSACTION_STEPS_MAX};
-use crate::raw::plan;
 use crate::raw_locks::{Participants, coordinator};
-use crate::space::Space;
 
 impl Call for pb::RawWriteRequest {
     async fn carry_out(

@@ -5,7 +5,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_command::Operation;
+use tinykv_command::locking::Serial;
+use tinykv_command::value::PlacementTime;
 use tinykv_lsm::Snapshot;
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::regions::lease::{Lease, read_in_lease};
@@ -16,11 +20,7 @@ use super::blocked::Waiter;
 use super::figures::Kind;
 use super::{Calls, Failed};
 use crate::checks::{Here, RegionError, Target, check_leader};
-use crate::command::Operation;
-use crate::command::locking::Serial;
-use crate::raw::read::{Depth, Unanswered, View};
 use crate::raw_locks::published;
-use crate::value::PlacementTime;
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
 /// unless more values expire meanwhile.

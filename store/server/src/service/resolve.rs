@@ -17,6 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use tinykv_access::Level;
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::space::Space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Status};
@@ -30,8 +32,6 @@ use super::percolator_errors::error;
 use super::{Calls, Failed};
 use crate::checks::RegionError;
 use crate::platform::{RegionAnswer, RegionCall};
-use crate::space::Space;
-use crate::versions::KeyRange;
 
 /// Time for which a missing primary lock is assumed to be in flight, regardless of what a read-only
 /// caller requests. It is the shortest time to live that TiKV's clients give a lock.

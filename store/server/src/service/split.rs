@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use tinykv_keys::RoutingKey;
+use tinykv_machine::limits::Refused;
+use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::{Refusal, Region};
 
 use super::{Calls, convert};
 use crate::checks::{RegionError, Target};
-use crate::limits::Refused;
 use crate::outcome;
-use crate::space::Space;
 use crate::splitting::{NotSplit, Places, SplitReason};
 
 impl Calls {

@@ -1,5 +1,6 @@
 //! The `tikvpb.Tikv` gRPC service: TiKV's calls, both unary and batched on a stream.
 
+use tinykv_machine::limits;
 use tinykv_process::security::Session;
 use tinykv_proto::tikvpb::tikv_server::{Tikv, TikvServer};
 use tinykv_proto::{kvrpcpb as pb, tikvpb};
@@ -9,7 +10,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Calls;
 use super::batch::Batch;
-use crate::limits;
 
 pub(super) fn server(calls: Calls) -> TikvServer<Calls> {
     let message_bytes_max = calls.shared.message_bytes_max;

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::Reply;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::raw::plan::{self, Pair};
+use tinykv_machine::raw::ranges::Each;
+use tinykv_machine::raw::read::{Order, Values};
 use tinykv_proto::kvrpcpb as pb;
 
 use super::call::{Call, Destination};
 use super::raw::{Scanning, time_left};
 use super::{Calls, Failed};
-use crate::command::Reply;
-use crate::limits::{self, Refused};
-use crate::raw::plan::{self, Pair};
-use crate::raw::ranges::Each;
-use crate::raw::read::{Order, Values};
 
 impl Call for pb::RawGetRequest {
     const IS_READ: bool = true;

@@ -4,6 +4,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use tinykv_machine::limits::Refused;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::Term;
 use tinykv_transaction::Timestamp;
@@ -12,7 +13,6 @@ use super::call::Destination;
 use super::{Calls, Failed};
 use crate::checks::RegionError;
 use crate::commits::Wanted;
-use crate::limits::Refused;
 
 /// Maximum amount by which a timestamp may exceed this store's placement time without being
 /// verified with placement, in milliseconds.
@@ -38,7 +38,7 @@ impl Calls {
         self.shared.long_reads.on_read(version, self.time(), now);
         let fates = self.shared.commits.read(to.target.region, version, wanted);
         for fate in fates {
-            crate::probe::hit("read_waited_for_a_commit");
+            tinykv_machine::probe::hit("read_waited_for_a_commit");
             let mut known = pin!(fate.known());
             loop {
                 tokio::select! {

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::transaction::{StepOutcome, Transacted, Transaction};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Command, CommandError, Operation, Reply};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::plan;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
 
 use super::call::{Call, Destination};
 use super::{Calls, Failed};
-use crate::command::transaction::{StepOutcome, Transacted, Transaction};
-use crate::command::{Command, CommandError, Operation, Reply};
-use crate::limits::Refused;
-use crate::raw::plan;
-use crate::value::{PlacementTime, StoredValue};
 
 impl Call for pb::RawTransactRequest {
     async fn carry_out(

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target as Address;
 use tinykv_raft::{GroupId, Term};
@@ -20,11 +22,9 @@ use super::read::addressed;
 use super::{Calls, Failed, load};
 use crate::admission::frees_space;
 use crate::checks::{RegionError, Target};
-use crate::command::{Command, Operation, Reply};
 use crate::commits::{OpenCommit, OpenCommits};
 use crate::outcome;
 use crate::platform::{Platform, PlatformFuture};
-use crate::value::PlacementTime;
 
 /// Suggested retry delay while a store with a full disk transfers its leaderships.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
@@ -133,7 +133,7 @@ impl Calls {
                 let _held = (permit, commit);
                 let outcome = proposer.propose(address, envelope).await;
                 if is_open && matches!(outcome, Outcome::Ok(_)) && proposer.now() > deadline {
-                    crate::probe::hit("commit_applied_after_its_deadline");
+                    tinykv_machine::probe::hit("commit_applied_after_its_deadline");
                 }
                 outcome
             })),

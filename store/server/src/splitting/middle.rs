@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use tinykv_keys::{RoutingKey, engine};
 use tinykv_lsm::{Lsm, LsmError};
+use tinykv_machine::space;
 use tinykv_replica::{KeyRange, Region};
-
-use crate::space;
 
 /// Maximum number of keys scanned to find the middle of a region whose table indexes do not yield
 /// one.

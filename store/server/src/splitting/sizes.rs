@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_lsm::{Contents, Lsm, OriginId};
+use tinykv_machine::space;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, RegionEpoch, RegionState};
 
 use super::{NotSplit, Places, SplitReason};
 use crate::reporting::Reporting;
-use crate::space;
 
 /// Interval between scans for regions that have grown.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

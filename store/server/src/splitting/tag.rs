@@ -5,9 +5,8 @@
 //! `user:{42}:name`. A boundary between them is moved to one of the group's edges.
 
 use tinykv_keys::{RoutingKey, memcomparable};
+use tinykv_machine::space;
 use tinykv_replica::Region;
-
-use crate::space;
 
 /// Returns the boundary or, if it would divide a tag, an edge of that tag at which the region can
 /// be split. Returns `None` if there is no such edge, because the region holds only keys with this

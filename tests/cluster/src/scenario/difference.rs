@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use tinykv_command::value::StoredValue;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
 use tinykv_lsm::WriteBatch;
+use tinykv_machine::space::Space;
 use tinykv_node::storage::Storage;
 use tinykv_process::identity::{DataDir, Role};
-use tinykv_store::space::Space;
-use tinykv_store::value::StoredValue;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 

@@ -11,7 +11,7 @@ use tinykv_client::{
 use tinykv_cluster::abandon::{self, PRIMARY, SECONDARY};
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, scenario};
-use tinykv_store::command::locking::Decision;
+use tinykv_command::locking::Decision;
 use tokio::time::Instant;
 
 use crate::program;

@@ -1,10 +1,9 @@
 //! Operations on keys of any regions as one transaction, as Redis's `EXEC` sends them.
 
 use bytes::Bytes;
-use tinykv_proto::store::RawWriteRequest;
-use tinykv_store::command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
-
 use tinykv_checker::{Action, Outcome};
+use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_proto::store::RawWriteRequest;
 
 pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
     let step = |(key, action): &(String, Action)| {

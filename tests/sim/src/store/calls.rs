@@ -1,9 +1,9 @@
 //! Calls of clients, served by the code of the real store.
 
 use tinykv_client::retry::Access;
+use tinykv_command::Reply;
+use tinykv_command::locking::{self, Status};
 use tinykv_replica::{Answer, Outcome, Refusal, WaiterId};
-use tinykv_store::command::Reply;
-use tinykv_store::command::locking::{self, Status};
 
 use super::super::client::{Method, Packet};
 use super::super::event::Context;

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use tinykv_lsm::{CompactionFilter, Lsm, LsmError};
+use tinykv_machine::apply::StoreMachine;
+use tinykv_machine::space;
 use tinykv_replica::{RegionState, StateMachine, read_pairs};
 use tinykv_store::expiry::Expiry;
-use tinykv_store::machine::RawMachine;
-use tinykv_store::space;
 
 use super::super::event::Context;
 use super::super::host::{HostError, without_faults};
@@ -68,12 +68,12 @@ impl Store {
         let flushed = flushed.map_err(|error| self.host.failure(&error))?;
         for (key, value) in dropped {
             let holds = |state: &&RegionState| {
-                let ranges = RawMachine::ranges(&state.region);
+                let ranges = StoreMachine::ranges(&state.region);
                 ranges.iter().any(|it| it.start <= key && key < it.end)
             };
             // The record of a peer that was removed may stand beside that of its successor.
             let holders: Vec<&RegionState> = flushed.iter().filter(holds).collect();
-            let needs = |state: &&RegionState| RawMachine::is_content(state, &key, &value);
+            let needs = |state: &&RegionState| StoreMachine::is_content(state, &key, &value);
             if !holders.is_empty() && holders.iter().all(needs) {
                 return Err(HostError::Violation(format!(
                     "X5: store {} drops {key:?}, which it needs after a crash: {holders:?}",

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tinykv_env::SimEnv;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::hooks::Hooks;
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::storage::leader_priority::Shortage;
@@ -21,7 +22,6 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
 use tinykv_store::clock::PlacementClock;
 use tinykv_store::load_split::watch::Thresholds;
-use tinykv_store::machine::RawMachine;
 use tinykv_store::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
 use tinykv_store::service::Calls;
 use tinykv_store::splitting::Splitter;
@@ -54,7 +54,7 @@ const MEMORY_BYTES: u64 = 1 << 30;
 
 /// See the module.
 pub(super) struct Life {
-    pub(super) runtime: Runtime<Watched<RawMachine>>,
+    pub(super) runtime: Runtime<Watched<StoreMachine>>,
     pub(super) reporting: Reporting,
     pub(super) calls: Calls,
     pub(super) platform: Arc<SimPlatform>,
@@ -68,8 +68,8 @@ pub(super) struct Life {
 impl Life {
     /// A process that was just started.
     pub(super) fn new(
-        host: &Host<Watched<RawMachine>>,
-        running: &Running<Watched<RawMachine>>,
+        host: &Host<Watched<StoreMachine>>,
+        running: &Running<Watched<StoreMachine>>,
         env: &SimEnv,
         link: &Arc<Link>,
         backups: &tinykv_backup::Place,
@@ -135,7 +135,7 @@ impl Life {
     pub(super) fn run(
         &mut self,
         context: &mut Context,
-        host: &mut Host<Watched<RawMachine>>,
+        host: &mut Host<Watched<StoreMachine>>,
     ) -> Option<Failure> {
         if self.runtime.is_awake() {
             set_clocks(&self.platform.env, context, host);
@@ -151,7 +151,7 @@ impl Life {
     pub(super) fn look(
         &mut self,
         context: &mut Context,
-        host: &Host<Watched<RawMachine>>,
+        host: &Host<Watched<StoreMachine>>,
         shortage: &Shortage,
     ) {
         let unreachable = self.unreachable(context, host);
@@ -182,7 +182,7 @@ impl Life {
     fn unreachable(
         &mut self,
         context: &mut Context,
-        host: &Host<Watched<RawMachine>>,
+        host: &Host<Watched<StoreMachine>>,
     ) -> Vec<Unreachable> {
         let (own, now) = (host.id, host.local(context));
         for store in context.lives.keys().copied() {

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::Reply as Applied;
 use tinykv_env::{Env, SimEnv};
 use tinykv_lsm::Lsm;
+use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::Target;
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
@@ -22,8 +24,6 @@ use tinykv_replica::{
     AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, Presence, Proposal,
     ReadRequest, RegionEpoch, StoreId,
 };
-use tinykv_store::command::Reply as Applied;
-use tinykv_store::machine::RawMachine;
 use tinykv_store::placement::CallError;
 use tinykv_store::platform::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
 use tinykv_store::service::convert;
@@ -42,7 +42,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(super) struct SimPlatform {
-    pub(super) syscalls: Arc<Syscalls<Watched<RawMachine>>>,
+    pub(super) syscalls: Arc<Syscalls<Watched<StoreMachine>>>,
     pub(super) env: SimEnv,
     pub(super) starts: Starts,
     pub(super) directory: Arc<Directory>,

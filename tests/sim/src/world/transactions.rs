@@ -1,9 +1,9 @@
 //! The bank: its tellers send, wait and are answered.
 
 use tinykv_keys::Asker;
+use tinykv_machine::space;
 use tinykv_proto::pdpb;
 use tinykv_replica::Region;
-use tinykv_store::space;
 
 use super::super::event::{SimEvent, client_address};
 use super::super::placement::{Question, located};

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use serde::Serialize;
-use tinykv_store::offline::{Damage, OfflineError, StoppedStore};
+use tinykv_offline::{Damage, OfflineError, StoppedStore};
 
 use super::super::{Failure, Global};
 use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};

@@ -1,9 +1,9 @@
 //! Loads of all kinds, through the reservoir.
 
+use tinykv_machine::space::Space;
 use tinykv_node::regions::traffic::reservoir::{Reservoir, Span};
 
 use super::*;
-use crate::space::Space;
 
 /// Requests of each load: far more than are sampled.
 const REQUESTS: u64 = 20_000;

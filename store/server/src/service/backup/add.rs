@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
+use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Condition, NewExpiry, Operation};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::read::View;
 use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::command::Action;
 
 use super::compare::look_up;
 use super::restore::is_expired;
-use crate::command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
-use crate::command::{Condition, NewExpiry, Operation};
-use crate::limits::Refused;
-use crate::raw::plan;
-use crate::raw::read::View;
 use crate::service::call::Destination;
 use crate::service::read::First;
 use crate::service::{Calls, Failed};
-use crate::value::PlacementTime;
 
 impl Calls {
     /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_backup::file;
+use tinykv_command::value::StoredValue;
+use tinykv_machine::mvcc::Shown;
+use tinykv_machine::raw::read::{Unanswered, View};
+use tinykv_machine::space::Space;
 use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::{Reader, Timestamp};
 
 use super::restore::{BATCH_TIME_MAX, count, is_expired};
-use crate::raw::read::{Unanswered, View};
 use crate::service::call::Destination;
 use crate::service::read::First;
 use crate::service::{Calls, Failed};
-use crate::space::Space;
-use crate::value::StoredValue;
-use crate::versions::Shown;
 
 /// Tolerance for comparing expiries. An ordinary write restores an expiry as a time to live, which
 /// starts only when the write is applied.

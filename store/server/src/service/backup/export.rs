@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tinykv_backup::file::Writer;
 use tinykv_keys::Bounds;
+use tinykv_machine::space;
 use tinykv_proto::backup::{ExportRegionRequest, ExportRegionResponse, Family, Part};
 use tinykv_transaction::Timestamp;
 
@@ -13,7 +14,6 @@ use super::source::Source;
 use crate::platform::Platform;
 use crate::service::call::{Call, Destination};
 use crate::service::{Calls, Failed};
-use crate::space;
 
 /// Timeout for taking a region's snapshot, including the handling of its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);

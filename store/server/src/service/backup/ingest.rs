@@ -7,20 +7,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Operation, Reply};
 use tinykv_keys::engine;
 use tinykv_lsm::TableImage;
+use tinykv_machine::raw::plan;
+use tinykv_machine::space::Space;
 use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Change, Newest, Value, Version};
 
 use super::restore::{Existing, is_expired};
-use crate::command::{Operation, Reply};
-use crate::raw::plan;
 use crate::service::call::Destination;
 use crate::service::write::Chooser;
 use crate::service::{Calls, Failed};
-use crate::space::Space;
-use crate::value::{PlacementTime, StoredValue};
 
 /// Engine keys of one kind, ascending, with their values.
 type Records = Vec<(Bytes, Bytes)>;
@@ -82,7 +82,7 @@ impl Calls {
             }
         };
         let is_taken = reply == Reply::Stored(true);
-        crate::probe::hit(if is_taken {
+        tinykv_machine::probe::hit(if is_taken {
             "table_ingested"
         } else {
             "table_kept_out"

@@ -10,9 +10,14 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
+use tinykv_command::Operation;
+use tinykv_command::locking::{Intent, Lock, Record};
 use tinykv_keys::Asker;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::Snapshot;
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::raw::read::View;
+use tinykv_machine::space::Space;
 use tinykv_proto::backup::{MomentRequest, MomentResponse, RawTransaction, Stamp, Step};
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
@@ -21,15 +26,10 @@ use tonic::Status;
 
 use super::source::Source;
 use crate::checks::{RegionError, Target};
-use crate::command::Operation;
-use crate::command::locking::{Intent, Lock, Record};
 use crate::commits::Wanted;
-use crate::raw::read::View;
 use crate::service::call::Destination;
 use crate::service::read::First;
 use crate::service::{Calls, Failed, region_to_proto};
-use crate::space::Space;
-use crate::versions::KeyRange;
 
 /// Maximum duration of a write pause. After that, writes resume and the moment fails.
 const PAUSE_MAX: Duration = Duration::from_millis(80);

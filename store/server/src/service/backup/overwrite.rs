@@ -2,6 +2,9 @@
 //! readers.
 
 use bytes::Bytes;
+use tinykv_command::value::StoredValue;
+use tinykv_command::{Operation, Write};
+use tinykv_machine::raw::plan;
 use tinykv_proto::backup::Pair;
 use tinykv_proto::kvrpcpb::ResolveLockRequest;
 use tinykv_transaction::Timestamp;
@@ -10,12 +13,9 @@ use tinykv_transaction::command::{Action, Check, Mutation, Prewrite};
 
 use super::restore::is_expired;
 use super::source::LOCKED;
-use crate::command::{Operation, Write};
 use crate::platform::RegionCall;
-use crate::raw::plan;
 use crate::service::call::Destination;
 use crate::service::{Calls, Failed};
-use crate::value::StoredValue;
 
 impl Calls {
     pub(super) async fn put_pairs(&self, to: &Destination, pairs: &[Pair]) -> Result<(), Failed> {

@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tinykv_backup::file::Writer;
+use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_keys::{Bounds, INTERNAL_KEYSPACE, KeyspaceMode, keyspace_prefix};
 use tinykv_lsm::Iter;
+use tinykv_machine::mvcc::Shown;
+use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::record::Newest;
 use tinykv_transaction::{Reader, Timestamp};
 
 use super::source::Source;
-use crate::raw::read::Unanswered;
-use crate::space;
-use crate::value::{PlacementTime, StoredValue, ValueError};
-use crate::versions::Shown;
 
 /// Bytes read in one turn on a pool thread.
 const TURN_BYTES: usize = 1 << 20;

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_backup::{add, contains, file};
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::space::{self, Space};
 use tinykv_proto::backup::{Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
 use tinykv_transaction::command::Action;
 
 use super::batches::Batches;
 use crate::checks::RegionError;
-use crate::limits::{self, Refused};
 use crate::service::call::{Call, Destination};
 use crate::service::percolator::{KEYS_MAX, check_keys};
 use crate::service::raw::time_unknown;
 use crate::service::{Calls, Failed};
-use crate::space::{self, Space};
-use crate::value::PlacementTime;
 
 /// Timeout for one read or write.
 pub(super) const BATCH_TIME_MAX: Duration = Duration::from_secs(10);

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::value::{PlacementTime, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{OriginId, Snapshot};
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::Stamp;
 use tinykv_proto::kvrpcpb as pb;
@@ -17,13 +21,9 @@ use tinykv_transaction::{Reader, Seen, Timestamp};
 use crate::checks::RegionError;
 use crate::commits::Wanted;
 use crate::platform::{RegionAnswer, RegionCall};
-use crate::raw::read::{Depth, Unanswered, View};
 use crate::service::call::Destination;
 use crate::service::read::First;
 use crate::service::{Calls, Failed};
-use crate::space::{self, Space};
-use crate::value::{PlacementTime, ValueError};
-use crate::versions::KeyRange;
 
 const LOCK_WAIT: Duration = Duration::from_millis(20);
 
@@ -156,7 +156,7 @@ impl Calls {
             if let Some(commit) =
                 commit.filter(|it| *it <= version && !planted(Mutant::BackupOverlooksLock))
             {
-                crate::probe::hit("backup_read_through_a_lock");
+                tinykv_machine::probe::hit("backup_read_through_a_lock");
                 let version = Some(Version {
                     commit,
                     start: lock.start,

@@ -1,11 +1,11 @@
 //! Each kind of failure in each response, read as client-rust 0.4 and client-go 2 read it.
 
 use tinykv_keys::Asker;
+use tinykv_machine::limits::Refused;
 use tinykv_replica::Doubt;
 
 use super::*;
 use crate::checks::RegionError;
-use crate::limits::Refused;
 use crate::outcome;
 use crate::service::Failed;
 

@@ -1,0 +1,358 @@
+//! A region's state machine, which applies commands to the region's data.
+//!
+//! Every decision is made here, when a committed command is applied, from state that all replicas
+//! share: the stored values, the command, and the region's small metadata ([`MachineState`]). The
+//! region's time in that metadata advances to the command's time only when a decision depends on
+//! it, that is, when an expiring value is read or written. Regions without expiring values
+//! therefore never rewrite it.
+
+mod decimal;
+mod ingest;
+mod locking;
+mod percolator;
+mod state;
+mod transaction;
+mod update;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
+use tinykv_command::{Command, Operation, Reply, Swap, Write};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::{EntryId, GroupId};
+use tinykv_replica::{
+    ApplyContext, KeyRange, NeedsKeys, ReadError, Reader, Refusal, Region, RegionState,
+    StateMachine,
+};
+use tinykv_transaction::{Slot, Timestamp};
+
+use crate::space;
+
+pub use percolator::is_garbage;
+pub use state::MachineState;
+pub use transaction::take_steps;
+
+/// Applies commands on raw and transactional keys. It is stateless: all state is in the LSM tree
+/// and in the region's state.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoreMachine;
+
+impl StateMachine for StoreMachine {
+    type Reply = Reply;
+    type Command = Command;
+
+    fn state_key(group: GroupId) -> Bytes {
+        Bytes::copy_from_slice(&space::region_state_key(group))
+    }
+
+    fn ranges(region: &Region) -> Vec<KeyRange> {
+        space::ranges(region)
+    }
+
+    fn decode(command: &Bytes) -> Result<Command, Refusal> {
+        Command::decode(command).map_err(|_| Refusal::Malformed {
+            problem: "this version cannot decode the command",
+        })
+    }
+
+    fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refusal> {
+        let outside = |key: &Bytes| Refusal::KeyNotInRegion {
+            key: space::shown(key),
+            region: Arc::clone(region),
+        };
+        let inside = |key: &Bytes| match space::contains(region, key) {
+            true => Ok(()),
+            false => Err(outside(key)),
+        };
+        let plain = |stored: &Bytes| match StoredValue::is_plain(stored) {
+            true => Ok(()),
+            false => Err(Refusal::Malformed {
+                problem: "a value is not in its stored form without expiry",
+            }),
+        };
+        let fine = |write: &Write| inside(&write.key).and_then(|()| plain(&write.stored));
+        match &command.operation {
+            Operation::AdvanceTime | Operation::RaiseSafePoint(_) | Operation::Destroy { .. } => {
+                Ok(())
+            }
+            Operation::Put(write) => fine(write),
+            Operation::Delete { key } => inside(key),
+            Operation::CompareAndSwap { key, swap, .. } => match swap {
+                Swap::Put { stored, .. } => inside(key).and_then(|()| plain(stored)),
+                Swap::Delete => inside(key),
+            },
+            Operation::BatchPut(writes) => writes.iter().try_for_each(fine),
+            Operation::BatchDelete { keys } | Operation::Remove { keys } => {
+                keys.iter().try_for_each(inside)
+            }
+            Operation::Increment { key, .. }
+            | Operation::Append { key, .. }
+            | Operation::Expire { key, .. } => inside(key),
+            Operation::PutIf { key, stored, .. } => inside(key).and_then(|()| plain(stored)),
+            Operation::Transaction(transaction) => transaction.keys().try_for_each(inside),
+            Operation::Locking(command) => locking::check(region, command),
+            Operation::Percolator(command) => percolator::check(region, command),
+            Operation::Ingest(tables) | Operation::IngestNew(tables) => {
+                ingest::check(region, tables)
+            }
+            Operation::DropBodies(keys) => keys
+                .iter()
+                .try_for_each(|key| percolator::inside(region, key)),
+            Operation::DeleteRange { start, end } => match start < end {
+                false => Err(Refusal::Malformed {
+                    problem: "the range must end after its start",
+                }),
+                true if space::encloses(region, start, end) => Ok(()),
+                true => Err(outside(start)),
+            },
+        }
+    }
+
+    fn wanted(command: &Command) -> Vec<Bytes> {
+        match &command.operation {
+            Operation::CompareAndSwap { key, .. }
+            | Operation::Increment { key, .. }
+            | Operation::Append { key, .. }
+            | Operation::PutIf { key, .. }
+            | Operation::Expire { key, .. } => vec![key.clone()],
+            Operation::Remove { keys } => keys.clone(),
+            Operation::Transaction(transaction) => {
+                let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
+                keys.into_iter().collect()
+            }
+            Operation::Percolator(command) => Slot::wanted(command),
+            Operation::DropBodies(keys) => keys.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn may_join(border: &[u8]) -> bool {
+        !tinykv_keys::is_bootstrap_edge(border)
+    }
+
+    /// Excludes expired values and transaction records below the region's safe point, because
+    /// compactions drop them at different times on each replica.
+    fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
+        if !space::is_raw(key) {
+            let machine = || MachineState::decode(&state.machine).ok();
+            return !is_garbage(key, value, || machine().map(|machine| machine.safe_point));
+        }
+        let Some(expires_at) = StoredValue::expiry_of(value) else {
+            return true;
+        };
+        MachineState::decode(&state.machine).is_ok_and(|state| expires_at > state.time)
+    }
+
+    /// Combines both states so that no decision of either region is undone. An undecodable state is
+    /// kept, so that the corruption is detected later.
+    fn join(target: &Bytes, source: &Bytes) -> Bytes {
+        match (MachineState::decode(target), MachineState::decode(source)) {
+            (Ok(of_target), Ok(of_source)) => match of_target.join(of_source) {
+                joined if joined == of_target => target.clone(),
+                joined => joined.encode(),
+            },
+            (Ok(_), Err(_)) => source.clone(),
+            _ => target.clone(),
+        }
+    }
+
+    fn restore(&mut self, state: &RegionState, _reader: &dyn Reader) -> Result<(), ReadError> {
+        MachineState::decode(&state.machine).map(|_| ())
+    }
+
+    fn apply(
+        &mut self,
+        region: &Arc<Region>,
+        _entry: EntryId,
+        Command { now, operation }: Command,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<Reply, NeedsKeys> {
+        let may_have_locks = state(context).may_have_locks();
+        if may_have_locks
+            && !planted(Mutant::RawLockOverwritten)
+            && let Err(obstacle) = locking::check_unlocked(&operation, context)
+        {
+            return obstacle.reply(operation);
+        }
+        match operation {
+            Operation::Locking(ref command) => {
+                return match locking::carry_out(region, command, now, context) {
+                    Ok(answer) => Ok(Reply::Locking(answer)),
+                    Err(obstacle) => obstacle.reply(operation),
+                };
+            }
+            Operation::AdvanceTime => {
+                advance(now, context);
+            }
+            Operation::Put(write) => put(write, now, context),
+            Operation::Delete { key } => context.delete(key),
+            Operation::BatchPut(writes) => {
+                let skipped = usize::from(planted(Mutant::BatchTorn));
+                for write in writes.into_iter().skip(skipped) {
+                    put(write, now, context);
+                }
+            }
+            Operation::BatchDelete { keys } => {
+                for key in keys {
+                    context.delete(key);
+                }
+            }
+            Operation::DeleteRange { start, end } => {
+                let range = KeyRange { start, end };
+                if may_have_locks && let Some(locks) = space::raw_locks(&range) {
+                    context.delete_range(locks);
+                }
+                context.delete_range(range);
+            }
+            Operation::CompareAndSwap {
+                key,
+                expected,
+                swap,
+            } => return compare_and_swap(key, expected, swap, now, context),
+            Operation::Increment { key, delta } => {
+                return update::increment(key, delta, now, context);
+            }
+            Operation::Append { key, suffix } => {
+                return update::append(key, &suffix, now, context);
+            }
+            Operation::PutIf {
+                key,
+                stored,
+                condition,
+                expiry,
+            } => {
+                let put = update::Put {
+                    key,
+                    stored,
+                    condition,
+                    expiry,
+                };
+                return update::put_if(put, now, context);
+            }
+            Operation::Remove { keys } => return update::remove(keys, now, context),
+            Operation::Expire { key, ttl_ms } => {
+                return update::expire(key, ttl_ms, now, context);
+            }
+            Operation::Transaction(transaction) => {
+                return transaction::transact(transaction, now, context);
+            }
+            Operation::Percolator(command) => return percolator::carry_out(&command, context),
+            Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
+            Operation::Ingest(tables) => return ingest::carry_out(tables, now, context),
+            Operation::IngestNew(tables) => return ingest::carry_out_if_new(tables, now, context),
+            Operation::Destroy { start, end } => {
+                for range in space::transactional(region, &start, &end) {
+                    context.delete_range(range);
+                }
+                return Ok(Reply::Destroyed(space::behind(region, &end)));
+            }
+            Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
+        }
+        Ok(Reply::Done)
+    }
+}
+
+/// Advances the region's time to the command's time and returns the result. Called when a decision
+/// depends on the time.
+fn advance(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime {
+    let state = state(context);
+    if state.time < now {
+        context.set_machine(MachineState { time: now, ..state }.encode());
+    }
+    state.time.max(now)
+}
+
+fn raise_safe_point(safe_point: Timestamp, context: &mut ApplyContext<'_>) {
+    let state = state(context);
+    if state.safe_point < safe_point {
+        let raised = MachineState {
+            safe_point,
+            ..state
+        };
+        context.set_machine(raised.encode());
+    }
+}
+
+/// Returns the region's time.
+fn reached(context: &ApplyContext<'_>) -> PlacementTime {
+    state(context).time
+}
+
+fn state(context: &ApplyContext<'_>) -> MachineState {
+    MachineState::decode(context.machine()).expect("restored and written by us")
+}
+
+fn put(write: Write, now: PlacementTime, context: &mut ApplyContext<'_>) {
+    let stored = match write.ttl_ms {
+        0 => write.stored,
+        ttl_ms => {
+            let expires_at = advance(now, context).plus_ms(ttl_ms);
+            let payload = write.stored.slice(StoredValue::PLAIN_HEADER_LEN..);
+            StoredValue {
+                expires_at: Some(expires_at),
+                payload,
+            }
+            .encode()
+        }
+    };
+    context.put(write.key, stored);
+}
+
+fn compare_and_swap(
+    key: Bytes,
+    expected: Option<Bytes>,
+    swap: Swap,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let stored = context.get(&key)?;
+    let previous = match live(stored, now, context) {
+        Ok(previous) => previous.map(|value| value.payload),
+        Err(error) => return Ok(Reply::Unreadable(error)),
+    };
+    let succeeded = previous == expected;
+    if succeeded {
+        match swap {
+            Swap::Put { stored, ttl_ms } => {
+                let write = Write {
+                    key,
+                    stored,
+                    ttl_ms,
+                };
+                put(write, now, context);
+            }
+            Swap::Delete => context.delete(key),
+        }
+    }
+    Ok(Reply::Swapped {
+        succeeded,
+        previous,
+    })
+}
+
+/// Decodes a stored value, returning `None` if it has expired.
+fn live(
+    stored: Option<Bytes>,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Option<StoredValue>, ValueError> {
+    let Some(stored) = stored else {
+        return Ok(None);
+    };
+    let value = StoredValue::decode(&stored)?;
+    if value.expires_at.is_none() {
+        return Ok(Some(value));
+    }
+    // An already expired value must not affect the result, because other replicas may have
+    // compacted it away.
+    if value.expired_at(reached(context)) {
+        return Ok(None);
+    }
+    let time = advance(now, context);
+    Ok((!value.expired_at(time)).then_some(value))
+}
+
+#[cfg(test)]
+mod tests;

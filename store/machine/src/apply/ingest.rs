@@ -1,0 +1,104 @@
+//! Ingestion of prebuilt tables from a log entry. Tables are ingested only if they conflict with no
+//! lock and no version.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::Reply;
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::TableImage;
+use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
+
+use super::{advance, is_garbage, state};
+use crate::space;
+
+/// Checks that each table is contained in one of the region's engine ranges.
+pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusal> {
+    let ranges = space::ranges(region);
+    for bytes in tables {
+        let table = TableImage::parse(bytes.clone()).map_err(|_| Refusal::Malformed {
+            problem: "the bytes are not a valid table",
+        })?;
+        let [first, last] = table.bounds();
+        if !ranges
+            .iter()
+            .any(|range| range.contains(first) && range.contains(last))
+        {
+            return Err(Refusal::KeyNotInRegion {
+                key: space::shown(last),
+                region: Arc::clone(region),
+            });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn carry_out(
+    tables: Vec<Bytes>,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let tables: Vec<_> = tables
+        .into_iter()
+        .map(|it| TableImage::parse(it).expect("it was checked"))
+        .collect();
+    for table in &tables {
+        let is_free = match Kind::of(table.bounds()[0]) {
+            Some(Kind::Raw) => !state(context).may_have_locks(),
+            Some(Kind::KeyspaceRaw | Kind::Body) => true,
+            Some(Kind::Newest) => are_new(table, context)?,
+            _ => false,
+        };
+        if !is_free {
+            return Ok(Reply::Stored(false));
+        }
+    }
+    advance(now, context);
+    tables.into_iter().for_each(|table| context.ingest(table));
+    Ok(Reply::Stored(true))
+}
+
+/// Ingests the tables unless one of their raw keys has a value.
+pub(super) fn carry_out_if_new(
+    tables: Vec<Bytes>,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let mut keys = Vec::new();
+    for bytes in &tables {
+        let Ok(pairs) = TableImage::parse(bytes.clone()).and_then(|table| table.pairs()) else {
+            return Ok(Reply::Stored(false));
+        };
+        keys.extend(
+            pairs
+                .into_iter()
+                .map(|(key, _)| key)
+                .filter(|key| space::is_raw(key)),
+        );
+    }
+    // An expired value counts as absent, because a compaction may have dropped it on another
+    // replica.
+    let time = state(context).time;
+    let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
+    match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
+        true => carry_out(tables, now, context),
+        false => Ok(Reply::Stored(false)),
+    }
+}
+
+/// Returns whether all keys in a table of versions are free of locks and of versions that a reader
+/// may need.
+fn are_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, NeedsKeys> {
+    let Ok(pairs) = table.pairs() else {
+        return Ok(false);
+    };
+    let keys: Vec<Bytes> = pairs
+        .into_iter()
+        .flat_map(|(key, _)| [engine::lock(&key[1..]).into(), key])
+        .collect();
+    let safe_point = state(context).safe_point;
+    let mut records = keys.iter().zip(context.multi_get(&keys)?);
+    Ok(records
+        .all(|(key, record)| record.is_none_or(|it| is_garbage(key, &it, || Some(safe_point)))))
+}

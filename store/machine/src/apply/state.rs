@@ -1,0 +1,89 @@
+//! The state that a region keeps in addition to its data.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use tinykv_command::locking::Serial;
+use tinykv_command::value::PlacementTime;
+use tinykv_replica::ReadError;
+use tinykv_transaction::Timestamp;
+
+/// The state, other than data, on which a region's decisions depend. It is replicated with the
+/// region. Only `cleared` can decrease, and only in a merge.
+///
+/// ```text
+/// state = (nothing) | 1 time_ms:u64 | 2 time_ms:u64 safe_point:u64
+///       | 3 time_ms:u64 safe_point:u64 locked:u64 cleared:u64
+/// ```
+///
+/// The shortest form that holds all non-zero fields is written. A region thus writes nothing until
+/// it needs to, and older builds can read a state without a safe point.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MachineState {
+    /// The latest placement time on which a decision depended.
+    pub time: PlacementTime,
+    /// The safe point. Data that no reader at or after it needs may have been removed. Zero means
+    /// that nothing was removed.
+    pub safe_point: Timestamp,
+    /// The serial of the latest lock on a raw key.
+    pub locked: Serial,
+    /// All locks up to and including this serial are released. At most `locked`.
+    pub cleared: Serial,
+}
+
+impl MachineState {
+    /// Each format byte, with the number of fields in that format.
+    const FORMS: [(u8, usize); 3] = [(1, 1), (2, 2), (3, 4)];
+
+    /// Decodes the state machine's part of a region's state.
+    ///
+    /// # Errors
+    /// Fails if the bytes are corrupt or were written by a newer build.
+    pub fn decode(machine: &[u8]) -> Result<MachineState, ReadError> {
+        let Some((format, numbers)) = machine.split_first() else {
+            return Ok(MachineState::default());
+        };
+        let (numbers, rest) = numbers.as_chunks::<8>();
+        if !rest.is_empty() || !MachineState::FORMS.contains(&(*format, numbers.len())) {
+            let problem = "the state of the region's machine is malformed";
+            return Err(ReadError(problem.to_owned()));
+        }
+        let number = |at: usize| numbers.get(at).map_or(0, |it| u64::from_le_bytes(*it));
+        Ok(MachineState {
+            time: PlacementTime(number(0)),
+            safe_point: Timestamp(number(1)),
+            locked: Serial(number(2)),
+            cleared: Serial(number(3)),
+        })
+    }
+
+    /// Encodes the state in its shortest form.
+    pub fn encode(self) -> Bytes {
+        let numbers = [
+            self.time.0,
+            self.safe_point.0,
+            self.locked.0,
+            self.cleared.0,
+        ];
+        let says_all = |(_, count): &(u8, usize)| numbers[*count..].iter().all(|it| *it == 0);
+        let form = MachineState::FORMS.into_iter().find(says_all);
+        let (format, count) = form.expect("the last form has all numbers");
+        let mut out = BytesMut::with_capacity(1 + 8 * count);
+        out.put_u8(format);
+        numbers[..count].iter().for_each(|it| out.put_u64_le(*it));
+        out.freeze()
+    }
+
+    /// Returns whether raw keys of the region may be locked.
+    pub fn may_have_locks(self) -> bool {
+        self.cleared < self.locked
+    }
+
+    /// Returns the state of two merged regions, which is valid for the keys of both.
+    pub(super) fn join(self, other: MachineState) -> MachineState {
+        MachineState {
+            time: self.time.max(other.time),
+            safe_point: self.safe_point.max(other.safe_point),
+            locked: self.locked.max(other.locked),
+            cleared: self.cleared.min(other.cleared),
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Applies single-region transactions. The steps execute on an in-memory copy of the keys, which is
+//! written after the last step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Bytes, BytesMut};
+use tinykv_command::Reply;
+use tinykv_command::transaction::{
+    Change, NextExpiry, Step, StepError, StepOutcome, Transacted, Transaction, When,
+};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_keys::VALUE_BYTES_MAX;
+use tinykv_replica::{ApplyContext, NeedsKeys};
+
+use super::decimal::{self, DecimalError};
+use super::update::integer;
+use super::{advance, reached};
+use crate::limits::ANSWER_BYTES_MAX;
+
+pub(super) fn transact(
+    transaction: Transaction,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
+    let keys: Vec<Bytes> = keys.into_iter().collect();
+    let stored = context.multi_get(&keys)?;
+    let reached = reached(context);
+    let mut values = BTreeMap::new();
+    for (key, stored) in keys.into_iter().zip(stored) {
+        match stored.as_ref().map(StoredValue::decode).transpose() {
+            Ok(None) => {}
+            // An already expired value must not affect the result, because other replicas may have
+            // compacted it away.
+            Ok(Some(value)) if value.expired_at(reached) => {}
+            Ok(Some(value)) => {
+                values.insert(key, value);
+            }
+            Err(error) => return Ok(Reply::Unreadable(error)),
+        }
+    }
+    let any_expires = values.values().any(|value| value.expires_at.is_some());
+    let time = match any_expires || transaction.steps.iter().any(needs_time) {
+        true => advance(now, context),
+        false => reached,
+    };
+    values.retain(|_, value| !value.expired_at(time));
+    let (transacted, writes) = take_steps(transaction, values, time);
+    for (key, stored) in writes {
+        match stored {
+            Some(stored) => context.put(key, stored),
+            None => context.delete(key),
+        }
+    }
+    Ok(Reply::Transacted(transacted))
+}
+
+/// Executes a transaction on the given values. Returns its outcome and the new stored form of each
+/// changed key.
+pub fn take_steps(
+    transaction: Transaction,
+    values: BTreeMap<Bytes, StoredValue>,
+    time: PlacementTime,
+) -> (Transacted, BTreeMap<Bytes, Option<Bytes>>) {
+    let mut expected = transaction.expected.iter();
+    if !expected.all(|it| values.get(&it.key) == it.value.as_ref()) {
+        return (Transacted::Unexpected, BTreeMap::new());
+    }
+    let mut picture = Picture {
+        values,
+        changed: BTreeSet::new(),
+        time,
+        bytes: 0,
+    };
+    let mut outcomes = Vec::with_capacity(transaction.steps.len());
+    for step in transaction.steps {
+        outcomes.push(picture.take(step));
+        // This limit is part of the format, like the maximum value size: all replicas must enforce
+        // the same one.
+        if picture.bytes > ANSWER_BYTES_MAX {
+            return (Transacted::TooLong, BTreeMap::new());
+        }
+    }
+    let writes = picture.changed.into_iter().map(|key| {
+        let stored = picture.values.get(&key).map(StoredValue::encode);
+        (key, stored)
+    });
+    (Transacted::Done(outcomes), writes.collect())
+}
+
+fn needs_time(step: &Step) -> bool {
+    match &step.change {
+        Change::Put { expiry, .. } => !matches!(expiry, NextExpiry::Never | NextExpiry::Kept),
+        Change::Expire { .. } => true,
+        _ => false,
+    }
+}
+
+/// The working copy of a transaction's keys, with the effects of the steps so far.
+struct Picture {
+    /// The keys that have a value.
+    values: BTreeMap<Bytes, StoredValue>,
+    /// The keys that must be written.
+    changed: BTreeSet<Bytes>,
+    /// The region's time.
+    time: PlacementTime,
+    /// Payload bytes written and returned so far.
+    bytes: usize,
+}
+
+impl Picture {
+    fn take(&mut self, step: Step) -> Result<StepOutcome, StepError> {
+        let previous = self.values.get(&step.key).cloned();
+        let done = match &step.when {
+            When::Always => true,
+            When::IfAbsent => previous.is_none(),
+            When::IfPresent => previous.is_some(),
+            When::IfIs(payload) => previous.as_ref().is_some_and(|it| it.payload == *payload),
+        };
+        let mut outcome = StepOutcome {
+            done,
+            previous: previous.clone(),
+            number: 0,
+            text: Bytes::new(),
+        };
+        if done {
+            self.change(step.key, step.change, previous, &mut outcome)?;
+        }
+        if let Some(previous) = &mut outcome.previous {
+            match step.tells_payload {
+                true => self.bytes += previous.payload.len(),
+                false => previous.payload = Bytes::new(),
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn change(
+        &mut self,
+        key: Bytes,
+        change: Change,
+        previous: Option<StoredValue>,
+        outcome: &mut StepOutcome,
+    ) -> Result<(), StepError> {
+        let expires_at = previous.as_ref().and_then(|it| it.expires_at);
+        let payload = previous.as_ref().map(|it| it.payload.clone());
+        match change {
+            Change::Read => {
+                let left = expires_at.map_or(0, |at| at.0.saturating_sub(self.time.0));
+                outcome.number = i64::try_from(left).unwrap_or(i64::MAX);
+            }
+            Change::Remove => {
+                outcome.done = previous.is_some();
+                self.remove(key);
+            }
+            Change::Put { payload, expiry } => {
+                let expires_at = self.next_expiry(expiry, expires_at);
+                self.put(key, payload, expires_at);
+            }
+            Change::Expire { expiry, only } => {
+                let next = self.next_expiry(expiry, expires_at);
+                outcome.done = payload.is_some() && only.allows(expires_at, next);
+                if let Some(payload) = payload.filter(|_| outcome.done) {
+                    self.put(key, payload, next);
+                }
+            }
+            Change::Add { delta } => {
+                let number = payload.map_or(Some(0), |payload| integer(&payload));
+                let number = number.ok_or(StepError::NotAnInteger)?;
+                outcome.number = number.checked_add(delta).ok_or(StepError::Overflow)?;
+                self.put(key, Bytes::from(outcome.number.to_string()), expires_at);
+            }
+            Change::AddDecimal { delta } => {
+                let number = payload.unwrap_or(Bytes::from_static(b"0"));
+                let sum = decimal::add(&number, &delta).map_err(|error| match error {
+                    DecimalError::Malformed => StepError::NotADecimal,
+                    DecimalError::TooLarge => StepError::DecimalOverflow,
+                })?;
+                outcome.text = Bytes::from(sum);
+                self.put(key, outcome.text.clone(), expires_at);
+            }
+            Change::Append { suffix } => {
+                let payload = payload.unwrap_or_default();
+                let payload = overwritten(&payload, payload.len() as u64, &suffix)?;
+                outcome.number = payload.len() as i64;
+                self.put(key, payload, expires_at);
+            }
+            Change::Overwrite { offset, bytes } => {
+                let payload = payload.unwrap_or_default();
+                outcome.number = payload.len() as i64;
+                if !bytes.is_empty() {
+                    let payload = overwritten(&payload, offset, &bytes)?;
+                    outcome.number = payload.len() as i64;
+                    self.put(key, payload, expires_at);
+                }
+            }
+            Change::Copy {
+                to,
+                replaces,
+                moves,
+            } => {
+                let payload = payload.ok_or(StepError::NotFound)?;
+                outcome.done = replaces || !self.values.contains_key(&to);
+                if outcome.done {
+                    if moves {
+                        self.remove(key);
+                    }
+                    self.put(to, payload, expires_at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a value, unless it has expired already.
+    fn put(&mut self, key: Bytes, payload: Bytes, expires_at: Option<PlacementTime>) {
+        self.bytes += payload.len();
+        let value = StoredValue {
+            expires_at,
+            payload,
+        };
+        if value.expired_at(self.time) {
+            return self.remove(key);
+        }
+        self.changed.insert(key.clone());
+        self.values.insert(key, value);
+    }
+
+    fn remove(&mut self, key: Bytes) {
+        self.values.remove(&key);
+        self.changed.insert(key);
+    }
+
+    fn next_expiry(
+        &self,
+        expiry: NextExpiry,
+        present: Option<PlacementTime>,
+    ) -> Option<PlacementTime> {
+        match expiry {
+            NextExpiry::Never => None,
+            NextExpiry::After(ms) => Some(self.time.plus_ms(ms)),
+            NextExpiry::At(time) => Some(time),
+            NextExpiry::Kept => present,
+            NextExpiry::Later(ms) => present.map(|present| present.plus_ms(ms)),
+        }
+    }
+}
+
+/// Returns `payload` with `bytes` written at `offset`. A gap is filled with zeros.
+fn overwritten(payload: &Bytes, offset: u64, bytes: &Bytes) -> Result<Bytes, StepError> {
+    let offset = usize::try_from(offset).map_err(|_| StepError::TooLong)?;
+    let end = offset.checked_add(bytes.len());
+    let end = end.filter(|end| *end <= VALUE_BYTES_MAX);
+    let end = end.ok_or(StepError::TooLong)?;
+    let mut written = BytesMut::with_capacity(end.max(payload.len()));
+    written.extend_from_slice(payload);
+    written.resize(end.max(payload.len()), 0);
+    written[offset..end].copy_from_slice(bytes);
+    Ok(written.freeze())
+}

@@ -1,0 +1,316 @@
+//! Serves transactional reads from a snapshot.
+//!
+//! `tinykv-transaction` decides what a reader sees, and this module looks up the records. Reading a
+//! key's newest version takes two lookups; an older version needs a search of the replaced
+//! versions.
+
+use bytes::Bytes;
+use tinykv_command::value::ValueError;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::Iter;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_transaction::answer::{Answer, Refusal};
+use tinykv_transaction::record::{Lock, Newest, Past, Value};
+use tinykv_transaction::{Command, Reader, Seen, Slot, Timestamp, decide, past_range};
+
+use crate::apply::is_garbage;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::raw::read::{Depth, Order, Unanswered, View};
+use crate::space;
+
+/// The result of reading a transactional key.
+#[derive(Clone, Debug)]
+pub enum Shown {
+    /// A value, with its commit timestamp if known.
+    Value(Bytes, Option<Timestamp>),
+    /// No value.
+    Nothing,
+    /// A lock whose transaction's status the reader must check first.
+    Locked(Box<Lock>),
+}
+
+/// A range of user keys. Empty bounds mean unbounded.
+#[derive(Clone, Debug)]
+pub struct KeyRange {
+    /// Start of the range, inclusive.
+    pub lower: Bytes,
+    /// End of the range, exclusive.
+    pub upper: Bytes,
+}
+
+impl KeyRange {
+    /// All keys.
+    pub const ALL: KeyRange = KeyRange {
+        lower: Bytes::new(),
+        upper: Bytes::new(),
+    };
+}
+
+impl View<'_> {
+    /// Refuses a version below the safe point, whose data may have been collected.
+    pub fn check_version(&self, version: Timestamp) -> Result<(), Unanswered> {
+        match version < self.machine_state()?.safe_point {
+            true => Err(Unanswered::BelowSafePoint),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the lock on a key, if any.
+    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Unanswered> {
+        let lock = self.lookup(&engine::lock(key))?;
+        Ok(lock
+            .as_ref()
+            .map(Lock::decode)
+            .transpose()
+            .map_err(ValueError::from)?)
+    }
+
+    /// Reads one key at the reader's timestamp.
+    pub fn see(&self, reader: &Reader, key: &[u8]) -> Result<Shown, Unanswered> {
+        let lock = self.lookup(&engine::lock(key))?;
+        let newest = self.lookup(&engine::newest(key))?;
+        self.show(reader, key, lock, newest)
+    }
+
+    /// Returns what a reader sees of a key, given the key's encoded lock and newest version.
+    pub fn show(
+        &self,
+        reader: &Reader,
+        key: &[u8],
+        lock: Option<Bytes>,
+        newest: Option<Bytes>,
+    ) -> Result<Shown, Unanswered> {
+        let lock = lock.as_ref().map(Lock::decode).transpose();
+        let newest = newest.as_ref().map(Newest::decode).transpose();
+        let newest = newest.map_err(ValueError::from)?.unwrap_or_default();
+        let lock = lock.map_err(ValueError::from)?;
+        let seen = match reader.see(key, lock.as_ref(), &newest) {
+            Seen::Replaced => self.see_past(reader, key)?,
+            seen => seen,
+        };
+        Ok(match seen {
+            Seen::Nothing | Seen::Replaced => Shown::Nothing,
+            Seen::Locked(lock) => Shown::Locked(Box::new(lock)),
+            Seen::Value {
+                value: Value::Inline(value),
+                commit,
+                ..
+            } => Shown::Value(value, commit),
+            Seen::Value { start, commit, .. } => {
+                let body = self.lookup(&engine::body(key, start.0))?;
+                let missing = Unanswered::Value(ValueError::CutShort(0));
+                Shown::Value(body.ok_or(missing)?, commit)
+            }
+        })
+    }
+
+    /// Finds the version of a key that was the newest at the reader's timestamp.
+    fn see_past(&self, reader: &Reader, key: &[u8]) -> Result<Seen, Unanswered> {
+        if self.depth == Depth::Memory {
+            return Err(Unanswered::NotCached);
+        }
+        let range = past_range(key, reader.version);
+        let mut iter = self.snapshot.iter(&range.start, &range.end)?;
+        while iter.next()? {
+            let past = Past::decode(&iter.value()).map_err(ValueError::from)?;
+            let start = engine::user_key_and_start(iter.key()).map(|(_, start)| Timestamp(start));
+            let seen = start.and_then(|start| reader.see_past(start, &past));
+            if let Some(seen) =
+                seen.or(planted(Mutant::PastReadStopsEarly).then_some(Seen::Nothing))
+            {
+                crate::probe::hit(match &seen {
+                    Seen::Value {
+                        value: Value::Inline(_),
+                        ..
+                    }
+                    | Seen::Nothing => "replaced_version_read",
+                    _ => "replaced_body_read",
+                });
+                return Ok(seen);
+            }
+        }
+        Ok(Seen::Nothing)
+    }
+
+    /// Returns the visible values and blocking locks in a range, clamped to the region.
+    pub fn see_range(
+        &self,
+        reader: &Reader,
+        range: &KeyRange,
+        order: Order,
+        keys_max: usize,
+    ) -> Result<Vec<(Bytes, Shown)>, Unanswered> {
+        let mut newest = self.records(Kind::Newest, range, order)?;
+        let safe_point = self.machine_state()?.safe_point;
+        // Scan locks too, since a key without a version may be locked. Stop where the keys stop,
+        // because the tombstones of all recent locks may follow the last key.
+        let mut locks = self.records(Kind::Lock, range, order)?;
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while found.len() < keys_max {
+            let heads = [newest.key(), locks.key()].into_iter().flatten();
+            let next = match order {
+                Order::Forward => heads.min(),
+                Order::Reverse => heads.max(),
+            };
+            let Some(key) = next.cloned() else { break };
+            let shown = self.show(reader, &key, locks.record(&key), newest.record(&key))?;
+            if matches!(shown, Shown::Nothing) {
+                newest.mark_if_garbage(&key, safe_point);
+            }
+            locks.take(&key)?;
+            newest.take(&key)?;
+            bytes += key.len();
+            match &shown {
+                Shown::Nothing => continue,
+                Shown::Value(value, _) => bytes += value.len(),
+                Shown::Locked(_) => {}
+            }
+            if bytes > ANSWER_BYTES_MAX {
+                return Err(Unanswered::TooLong);
+            }
+            found.push((key, shown));
+        }
+        Ok(found)
+    }
+
+    /// Returns the locks in a range that match `wanted`, clamped to the region, and the key to
+    /// resume from, which is empty if the range is complete.
+    pub fn locks(
+        &self,
+        range: &KeyRange,
+        locks_max: usize,
+        wanted: impl Fn(&Lock) -> bool,
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Unanswered> {
+        let mut records = self.records(Kind::Lock, range, Order::Forward)?;
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while found.len() < locks_max {
+            let Some(key) = records.key().cloned() else {
+                break;
+            };
+            let Some(record) = records.take(&key)? else {
+                break;
+            };
+            let lock = Lock::decode(&record).map_err(ValueError::from)?;
+            if !wanted(&lock) {
+                continue;
+            }
+            bytes += key.len() + record.len();
+            if bytes > ANSWER_BYTES_MAX {
+                return Err(Unanswered::TooLong);
+            }
+            found.push((key, lock));
+        }
+        let rest = match records.key() {
+            Some(key) => key.clone(),
+            None => space::behind(self.region, &range.upper),
+        };
+        Ok((found, rest))
+    }
+
+    /// Evaluates a command against the snapshot and returns its outcome if it would change nothing.
+    /// Returns `None` if it must be proposed.
+    pub fn outcome(
+        &self,
+        command: &Command,
+    ) -> Result<Option<Result<Answer, Vec<Refusal>>>, Unanswered> {
+        let mut unanswered = None;
+        let slots = Slot::load(command, self.machine_state()?.safe_point, |keys| {
+            keys.map(|key| {
+                self.lookup(key).unwrap_or_else(|why| {
+                    unanswered.get_or_insert(why);
+                    None
+                })
+            })
+        });
+        unanswered.map_or(Ok(()), Err)?;
+        let slots = slots.map_err(ValueError::from)?;
+        Ok(match decide(command, &slots) {
+            Ok(decision) if !decision.writes.is_empty() => None,
+            outcome => Some(outcome.map(|decision| decision.answer)),
+        })
+    }
+
+    fn records(&self, kind: Kind, range: &KeyRange, order: Order) -> Result<Records, Unanswered> {
+        if self.depth == Depth::Memory {
+            return Err(Unanswered::NotCached);
+        }
+        let all = engine::region_range(kind, &space::bounds(self.region));
+        let mut records = Records {
+            iter: None,
+            order,
+            head: None,
+        };
+        if let Some(all) = all {
+            let at = match kind {
+                Kind::Lock => engine::lock,
+                _ => engine::newest,
+            };
+            let start = at(&range.lower).max(all.start);
+            let end = match &range.upper[..] {
+                [] => all.end,
+                upper => at(upper).min(all.end),
+            };
+            if start < end {
+                records.iter = Some(self.snapshot.iter(&start, &end)?);
+                records.advance()?;
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// Records of one kind in the order of their keys.
+struct Records {
+    iter: Option<Iter>,
+    order: Order,
+    /// The next user key and its record.
+    head: Option<(Bytes, Bytes)>,
+}
+
+impl Records {
+    fn key(&self) -> Option<&Bytes> {
+        self.head.as_ref().map(|(key, _)| key)
+    }
+
+    /// Returns the next record without advancing, if it belongs to `key`.
+    fn record(&self, key: &Bytes) -> Option<Bytes> {
+        let head = self.head.as_ref().filter(|(next, _)| next == key);
+        head.map(|(_, record)| record.clone())
+    }
+
+    /// Reports the next record to the tree as garbage, if it belongs to `key` and a compaction
+    /// would drop it.
+    fn mark_if_garbage(&mut self, key: &Bytes, safe_point: Timestamp) {
+        if let Some(record) = self.record(key)
+            && let Some(iter) = &mut self.iter
+            && is_garbage(iter.key(), &record, || Some(safe_point))
+        {
+            iter.mark_garbage();
+        }
+    }
+
+    /// Consumes and returns the next record, if it belongs to `key`.
+    fn take(&mut self, key: &Bytes) -> Result<Option<Bytes>, Unanswered> {
+        if self.key() != Some(key) {
+            return Ok(None);
+        }
+        let record = self.head.take().map(|(_, record)| record);
+        self.advance()?;
+        Ok(record)
+    }
+
+    fn advance(&mut self) -> Result<(), Unanswered> {
+        let Some(iter) = &mut self.iter else {
+            return Ok(());
+        };
+        let is_there = match self.order {
+            Order::Forward => iter.next()?,
+            Order::Reverse => iter.prev()?,
+        };
+        self.head = is_there.then(|| {
+            let key = engine::user_key(iter.key()).expect("the range holds one kind");
+            (Bytes::copy_from_slice(key), iter.value())
+        });
+        Ok(())
+    }
+}

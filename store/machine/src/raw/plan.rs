@@ -1,0 +1,355 @@
+//! Builds a command's operation from the fields of a request. All validation that depends only on
+//! the request happens here.
+
+use bytes::Bytes;
+use tinykv_command::transaction::{Change, ExpiryCondition, NextExpiry, Transaction, When};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Command, Condition, NewExpiry, Operation, Swap, Write};
+
+use crate::limits::{self, Refused};
+use crate::space::Space;
+
+/// A value to store, as sent by the client.
+#[derive(Clone, Copy, Debug)]
+pub struct Pair<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value.
+    pub value: &'a [u8],
+    /// Time to live in milliseconds, or 0 for no expiry.
+    pub ttl_ms: u64,
+}
+
+/// Builds an operation that stores one value.
+pub fn put(space: Space, pair: Pair<'_>) -> Result<Operation, Refused> {
+    write(space, pair).map(Operation::Put)
+}
+
+/// Builds an operation that removes one key.
+pub fn delete(space: Space, key: &[u8]) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    Ok(Operation::Delete {
+        key: space.engine_key(key),
+    })
+}
+
+/// Builds an operation that stores several values.
+pub fn batch_put<'a>(
+    space: Space,
+    pairs: impl Iterator<Item = Pair<'a>>,
+) -> Result<Operation, Refused> {
+    let mut writes = Vec::new();
+    let mut bytes = 0;
+    for pair in pairs {
+        bytes += pair.key.len() + pair.value.len();
+        if bytes > limits::COMMAND_BYTES_MAX {
+            return Err(Refused::BatchTooLong(bytes));
+        }
+        writes.push(write(space, pair)?);
+    }
+    within_limit(Operation::BatchPut(writes))
+}
+
+/// Builds an operation that removes several keys.
+pub fn batch_delete<'a>(
+    space: Space,
+    keys: impl Iterator<Item = &'a [u8]>,
+) -> Result<Operation, Refused> {
+    let mut engine_keys = Vec::new();
+    for key in keys {
+        space.check_key(key)?;
+        engine_keys.push(space.engine_key(key));
+    }
+    within_limit(Operation::BatchDelete { keys: engine_keys })
+}
+
+/// Builds an operation that removes the keys from `start` (inclusive) to `end` (exclusive). Equal
+/// bounds yield a no-op.
+pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation, Refused> {
+    space.check_bound(start)?;
+    space.check_bound(end)?;
+    let (start, end) = (space.lower_bound(start), space.upper_bound(end));
+    match start <= end {
+        true => Ok(Operation::DeleteRange { start, end }),
+        false => Err(Refused::RangeEmpty),
+    }
+}
+
+/// Builds an operation that replaces a value if it equals `expected`. If `new` is `None`, the key
+/// is removed.
+pub fn compare_and_swap(
+    space: Space,
+    key: &[u8],
+    expected: Option<&[u8]>,
+    new: Option<(&[u8], u64)>,
+) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    expected.map_or(Ok(()), limits::check_value)?;
+    let swap = match new {
+        None => Swap::Delete,
+        Some((value, ttl_ms)) => {
+            limits::check_value(value)?;
+            Swap::Put {
+                stored: StoredValue::encode_plain(value),
+                ttl_ms,
+            }
+        }
+    };
+    // Check the size, because two values of maximum size would be nearly twice the command limit.
+    within_limit(Operation::CompareAndSwap {
+        key: space.engine_key(key),
+        expected: expected.map(Bytes::copy_from_slice),
+        swap,
+    })
+}
+
+/// Builds an operation that adds `delta` to a stored integer.
+pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    Ok(Operation::Increment {
+        key: space.engine_key(key),
+        delta,
+    })
+}
+
+/// Builds an operation that appends bytes to a value.
+pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    limits::check_value(suffix)?;
+    Ok(Operation::Append {
+        key: space.engine_key(key),
+        suffix: Bytes::copy_from_slice(suffix),
+    })
+}
+
+/// Builds an operation that stores one value if the condition holds.
+pub fn put_if(
+    space: Space,
+    key: &[u8],
+    value: &[u8],
+    condition: Condition,
+    expiry: NewExpiry,
+) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    limits::check_value(value)?;
+    if let NewExpiry::After { ttl_ms } = expiry {
+        limits::check_ttl_ms(ttl_ms)?;
+    }
+    Ok(Operation::PutIf {
+        key: space.engine_key(key),
+        stored: StoredValue::encode_plain(value),
+        condition,
+        expiry,
+    })
+}
+
+/// Builds an operation that removes several keys and counts those that existed.
+pub fn remove<'a>(
+    space: Space,
+    keys: impl ExactSizeIterator<Item = &'a [u8]>,
+) -> Result<Operation, Refused> {
+    if keys.len() > limits::REMOVE_KEYS_MAX {
+        return Err(Refused::TooManyKeys(keys.len()));
+    }
+    let mut engine_keys = Vec::with_capacity(keys.len());
+    for key in keys {
+        space.check_key(key)?;
+        engine_keys.push(space.engine_key(key));
+    }
+    within_limit(Operation::Remove { keys: engine_keys })
+}
+
+/// Builds an operation that sets or removes a key's expiry.
+pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refused> {
+    space.check_key(key)?;
+    Ok(Operation::Expire {
+        key: space.engine_key(key),
+        ttl_ms: limits::check_ttl_ms(ttl_ms)?,
+    })
+}
+
+/// Builds an operation from a transaction on user keys.
+pub fn transaction(space: Space, transaction: Transaction) -> Result<Operation, Refused> {
+    if transaction.steps.len() + transaction.expected.len() > limits::TRANSACTION_STEPS_MAX {
+        return Err(Refused::TooManySteps(transaction.steps.len()));
+    }
+    transaction
+        .keys()
+        .try_for_each(|key| space.check_key(key))?;
+    for step in &transaction.steps {
+        let (expiry, payload) = match &step.change {
+            Change::Put { payload, expiry } => (*expiry, &payload[..]),
+            Change::Expire { expiry, .. } => (*expiry, &[][..]),
+            _ => continue,
+        };
+        limits::check_value(payload)?;
+        if let NextExpiry::After(ms) | NextExpiry::Later(ms) | NextExpiry::At(PlacementTime(ms)) =
+            expiry
+        {
+            limits::check_ttl_ms(ms)?;
+        }
+    }
+    let transaction = transaction.map_keys(|key| space.engine_key(key));
+    within_limit(Operation::Transaction(transaction))
+}
+
+/// Converts a transaction into an equivalent compare-and-swap, for stores that do not support
+/// transactions. This works only for a single step that removes a value, or changes its expiry, if
+/// it has the expected payload.
+pub fn swap_of(operation: &Operation) -> Option<Operation> {
+    let Operation::Transaction(Transaction { expected, steps }) = operation else {
+        return None;
+    };
+    let ([], [step]) = (&expected[..], &steps[..]) else {
+        return None;
+    };
+    let (When::IfIs(payload), false) = (&step.when, step.tells_payload) else {
+        return None;
+    };
+    let swap = match &step.change {
+        Change::Remove => Swap::Delete,
+        Change::Expire {
+            expiry: NextExpiry::After(ttl_ms @ 1..),
+            only,
+        } if *only == ExpiryCondition::default() => Swap::Put {
+            stored: StoredValue::encode_plain(payload),
+            ttl_ms: *ttl_ms,
+        },
+        _ => return None,
+    };
+    Some(Operation::CompareAndSwap {
+        key: step.key.clone(),
+        expected: Some(payload.clone()),
+        swap,
+    })
+}
+
+fn write(space: Space, pair: Pair<'_>) -> Result<Write, Refused> {
+    space.check_key(pair.key)?;
+    limits::check_value(pair.value)?;
+    Ok(Write {
+        key: space.engine_key(pair.key),
+        stored: StoredValue::encode_plain(pair.value),
+        ttl_ms: pair.ttl_ms,
+    })
+}
+
+/// Refuses commands that are too long for the log.
+pub fn within_limit(operation: Operation) -> Result<Operation, Refused> {
+    let now = PlacementTime(0);
+    let command = Command { now, operation };
+    match command.encoded_len() {
+        0..=limits::COMMAND_BYTES_MAX => Ok(command.operation),
+        len => Err(Refused::BatchTooLong(len)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tinykv_command::transaction::Step;
+
+    const PLAIN: Space = Space::Plain;
+
+    fn pair<'a>(key: &'a [u8], value: &'a [u8]) -> Pair<'a> {
+        Pair {
+            key,
+            value,
+            ttl_ms: 0,
+        }
+    }
+
+    #[test]
+    fn keys_become_engine_keys_and_values_their_stored_form() {
+        let operation = put(PLAIN, pair(b"k", b"v")).expect("fine");
+        let expected = Write {
+            key: Bytes::from_static(b"rk"),
+            stored: Bytes::from_static(b"\0v"),
+            ttl_ms: 0,
+        };
+        assert_eq!(operation, Operation::Put(expected));
+        let keyspace = delete(Space::Keyspace, b"r\0\0\x01k").expect("fine");
+        let key = Bytes::from_static(b"kr\0\0\x01k");
+        assert_eq!(keyspace, Operation::Delete { key });
+    }
+
+    #[test]
+    fn a_swap_says_what_is_expected_and_what_comes() {
+        let removed = compare_and_swap(PLAIN, b"k", Some(b"old"), None).expect("fine");
+        let expected = Operation::CompareAndSwap {
+            key: Bytes::from_static(b"rk"),
+            expected: Some(Bytes::from_static(b"old")),
+            swap: Swap::Delete,
+        };
+        assert_eq!(removed, expected);
+    }
+
+    #[test]
+    fn a_lock_is_released_by_a_swap_where_transactions_are_not_known() {
+        let step = |change| Step {
+            key: Bytes::from_static(b"k"),
+            when: When::IfIs(Bytes::from_static(b"me")),
+            change,
+            tells_payload: false,
+        };
+        let swap = |step| {
+            let operation = transaction(PLAIN, Transaction::one(step)).expect("fine");
+            swap_of(&operation)
+        };
+        let removed = compare_and_swap(PLAIN, b"k", Some(b"me"), None).expect("fine");
+        assert_eq!(swap(step(Change::Remove)), Some(removed));
+        let expire = Change::Expire {
+            expiry: NextExpiry::After(7),
+            only: ExpiryCondition::default(),
+        };
+        let extended = compare_and_swap(PLAIN, b"k", Some(b"me"), Some((b"me", 7)));
+        assert_eq!(swap(step(expire)), extended.ok());
+        let always = Step {
+            when: When::Always,
+            ..step(Change::Remove)
+        };
+        assert_eq!(swap(always), None);
+    }
+
+    #[test]
+    fn ranges_need_a_beginning_before_their_end() {
+        let range = |start: &[u8], end: &[u8]| delete_range(PLAIN, start, end);
+        assert!(range(b"a", b"b").is_ok());
+        assert!(range(b"b", b"b").is_ok_and(|nothing| nothing.is_nothing()));
+        assert_eq!(range(b"c", b"b"), Err(Refused::RangeEmpty));
+        // An empty bound is the end of the key space. Whether the region extends that far is
+        // checked later.
+        let all = Operation::DeleteRange {
+            start: Bytes::from_static(b"r"),
+            end: Bytes::from_static(b"s"),
+        };
+        assert_eq!(range(b"", b""), Ok(all));
+    }
+
+    #[test]
+    fn what_does_not_fit_into_one_command_is_refused() {
+        let value = vec![0; 8 << 20];
+        assert!(put(PLAIN, pair(b"k", &value)).is_ok());
+        let two = [pair(b"k", &value), pair(b"l", &value)];
+        let refused = batch_put(PLAIN, two.into_iter());
+        assert_eq!(refused, Err(Refused::BatchTooLong(2 * value.len() + 2)));
+        let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((&value, 0)));
+        assert!(matches!(swap, Err(Refused::BatchTooLong(_))), "{swap:?}");
+        let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((b"v", 0)));
+        assert!(swap.is_ok());
+    }
+
+    #[test]
+    fn one_bad_pair_refuses_the_batch() {
+        let pairs = [pair(b"k", b"v"), pair(b"", b"v")];
+        assert!(matches!(
+            batch_put(PLAIN, pairs.into_iter()),
+            Err(Refused::Limit(_))
+        ));
+        let keys = [&b"k"[..], b""];
+        assert!(matches!(
+            batch_delete(PLAIN, keys.into_iter()),
+            Err(Refused::Limit(_))
+        ));
+    }
+}

@@ -1,0 +1,367 @@
+//! Serves raw reads from a snapshot.
+//!
+//! Everything here works on one snapshot of one region. The caller has confirmed that the snapshot
+//! may be read (by lease or ReadIndex), and passes the region it was checked against. Ranges are
+//! clamped to that region here.
+//!
+//! A value has expired once the *region's* time, read from the same snapshot, has reached its
+//! expiry. A value that has expired by the store's estimate of placement time, but not yet by the
+//! region's time, yields [`Unanswered::TimeBehind`]. A command must then advance the region's time
+//! first, so that no later reader on a store with a slower clock sees the value again.
+
+use bytes::Bytes;
+use tinykv_command::locking::Blocker;
+use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
+use tinykv_keys::engine;
+use tinykv_lsm::{Cached, LsmError, Snapshot};
+use tinykv_replica::{KeyRange, ReadError, Region, RegionState};
+
+use crate::apply::MachineState;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::space::{self, Space};
+
+/// Approximate size of one pair in a response, excluding its key and value, in bytes.
+const PAIR_OVERHEAD: usize = 16;
+
+/// Maximum number of keys counted in one response. The client resumes from there.
+const COUNT_KEYS_MAX: u64 = 1_000_000;
+
+/// The reason a read cannot be served from a snapshot.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Unanswered {
+    /// A value has expired by this store's time, but not yet by the region's time.
+    #[error("the region's time is behind {0}")]
+    TimeBehind(PlacementTime),
+    /// A cross-region transaction has locked a key.
+    #[error("a key is locked")]
+    Blocked(Blocker),
+    /// A block must be read from disk. Retry on a thread that may block.
+    #[error("not in memory")]
+    NotCached,
+    /// The process is shutting down.
+    #[error("the store is being shut down")]
+    GoingDown,
+    /// The response would exceed [`ANSWER_BYTES_MAX`].
+    #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
+    TooLong,
+    /// The data at this version may have been garbage collected.
+    #[error("the version is older than the garbage collection safe point")]
+    BelowSafePoint,
+    /// A stored value cannot be decoded.
+    #[error("a stored value is damaged: {0}")]
+    Value(#[from] ValueError),
+    /// The region's state record cannot be decoded.
+    #[error("{0}")]
+    State(#[from] ReadError),
+    /// The engine failed to read.
+    #[error("{0}")]
+    Engine(#[from] LsmError),
+}
+
+/// Whether a read may access the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Read only from memory, and fail with [`Unanswered::NotCached`] if the data is not there.
+    Memory,
+    /// Read from disk if necessary.
+    Disk,
+}
+
+/// A readable snapshot of a region.
+#[derive(Debug)]
+pub struct View<'a> {
+    /// The engine snapshot.
+    pub snapshot: &'a Snapshot,
+    /// The region for which the snapshot may be read.
+    pub region: &'a Region,
+    /// This store's estimate of the placement time.
+    pub now: PlacementTime,
+    /// Whether the read may access the disk.
+    pub depth: Depth,
+    /// Whether raw keys of the region may be locked in the snapshot.
+    pub may_have_locks: bool,
+}
+
+/// The parameters of a scan.
+#[derive(Clone, Copy, Debug)]
+pub struct Scan<'a> {
+    /// Lower bound, inclusive. Empty means the start of the region.
+    pub lower: &'a [u8],
+    /// Upper bound, exclusive. Empty means the end of the region.
+    pub upper: &'a [u8],
+    /// The direction of the scan.
+    pub order: Order,
+    /// Maximum number of pairs in the response.
+    pub keys_max: usize,
+    /// Whether to include values.
+    pub values: Values,
+    /// Approximate size in bytes at which to truncate the response. `None` never truncates, for
+    /// clients that cannot resume.
+    pub bytes_max: Option<usize>,
+}
+
+/// The direction of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// From the lowest key up.
+    Forward,
+    /// From the highest key down.
+    Reverse,
+}
+
+/// Whether a scan returns values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Values {
+    /// Keys and values.
+    Included,
+    /// Keys only; the values are empty.
+    LeftOut,
+}
+
+/// The result of a scan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scanned {
+    /// The user keys and their values, in scan order.
+    pub pairs: Vec<(Bytes, Bytes)>,
+    /// The key to resume from, if the response was truncated by size: the next key of a forward
+    /// scan, or the new exclusive upper bound of a reverse scan.
+    pub resume: Option<Bytes>,
+    /// Each key's remaining time to live in milliseconds (at least 1), or 0 if it never expires.
+    pub ttls_ms: Vec<u64>,
+}
+
+/// The result of a count.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counted {
+    /// Number of live keys counted.
+    pub count: u64,
+    /// The first key not counted, if there were too many for one response.
+    pub resume: Option<Bytes>,
+}
+
+impl View<'_> {
+    /// Returns a key's value and expiry.
+    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
+        match self.stored(space, key)? {
+            None => Ok(None),
+            Some(stored) => self.live(&stored, &mut None),
+        }
+    }
+
+    /// Returns the keys that exist, with their values, in request order.
+    pub fn batch_get(
+        &self,
+        space: Space,
+        keys: &[Bytes],
+    ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
+        let mut time = None;
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        for key in keys {
+            let Some(stored) = self.stored(space, key)? else {
+                continue;
+            };
+            if let Some(value) = self.live(&stored, &mut time)? {
+                bytes += key.len() + value.payload.len() + PAIR_OVERHEAD;
+                if bytes > ANSWER_BYTES_MAX {
+                    return Err(Unanswered::TooLong);
+                }
+                found.push((key.clone(), value.payload));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Scans the live keys of a range, clamped to the region.
+    pub fn scan(&self, space: Space, scan: &Scan<'_>) -> Result<Scanned, Unanswered> {
+        let mut scanned = Scanned::default();
+        self.scan_into(space, scan, &mut scanned, &mut 0)?;
+        Ok(scanned)
+    }
+
+    /// Appends the live pairs of a range to `scanned`, and adds their size to `bytes`.
+    pub(super) fn scan_into(
+        &self,
+        space: Space,
+        scan: &Scan<'_>,
+        scanned: &mut Scanned,
+        bytes: &mut usize,
+    ) -> Result<(), Unanswered> {
+        let before = scanned.pairs.len();
+        self.visit(space, scan.lower, scan.upper, scan.order, |key, value| {
+            if scanned.pairs.len() - before == scan.keys_max {
+                return Step::Stop;
+            }
+            let left = |at: PlacementTime| at.0.saturating_sub(self.now.0).max(1);
+            let ttl_ms = value.expires_at.map_or(0, left);
+            let value = match scan.values {
+                Values::Included => value.payload,
+                Values::LeftOut => Bytes::new(),
+            };
+            *bytes += key.len() + value.len() + PAIR_OVERHEAD;
+            let cut = scan.bytes_max.is_some_and(|bytes_max| *bytes > bytes_max);
+            if cut && !scanned.pairs.is_empty() {
+                scanned.resume = match scan.order {
+                    Order::Forward => Some(Bytes::copy_from_slice(key)),
+                    Order::Reverse => scanned.pairs.last().map(|(last, _)| last.clone()),
+                };
+                return Step::Stop;
+            }
+            if *bytes > ANSWER_BYTES_MAX && !scanned.pairs.is_empty() {
+                return Step::TooLong;
+            }
+            scanned.pairs.push((Bytes::copy_from_slice(key), value));
+            scanned.ttls_ms.push(ttl_ms);
+            Step::Continue
+        })
+    }
+
+    /// Counts the live keys of a range, clamped to the region.
+    pub fn count(&self, space: Space, lower: &[u8], upper: &[u8]) -> Result<Counted, Unanswered> {
+        let mut counted = Counted::default();
+        self.visit(space, lower, upper, Order::Forward, |key, _| {
+            if counted.count == COUNT_KEYS_MAX {
+                counted.resume = Some(Bytes::copy_from_slice(key));
+                return Step::Stop;
+            }
+            counted.count += 1;
+            Step::Continue
+        })?;
+        Ok(counted)
+    }
+
+    /// Calls `see` with each live user key of a range and its value, until `see` stops the scan.
+    pub(super) fn visit(
+        &self,
+        space: Space,
+        lower: &[u8],
+        upper: &[u8],
+        order: Order,
+        mut see: impl FnMut(&[u8], StoredValue) -> Step,
+    ) -> Result<(), Unanswered> {
+        let Some(mut range) = space.clamp(self.region, lower, upper) else {
+            return Ok(());
+        };
+        if self.depth == Depth::Memory {
+            return Err(Unanswered::NotCached);
+        }
+        let mut time = None;
+        let mut iter = self.snapshot.iter(&range.start, &range.end)?;
+        loop {
+            let more = match order {
+                Order::Forward => iter.next()?,
+                Order::Reverse => iter.prev()?,
+            };
+            if !more {
+                break;
+            }
+            let Some(value) = self.live(&iter.value(), &mut time)? else {
+                iter.mark_garbage();
+                continue;
+            };
+            match see(space.user_key(iter.key()), value) {
+                Step::Continue => {}
+                Step::Stop => {
+                    let reached = Bytes::copy_from_slice(iter.key());
+                    match order {
+                        Order::Forward => range.end = reached,
+                        Order::Reverse => range.start = reached,
+                    }
+                    break;
+                }
+                Step::TooLong => return Err(Unanswered::TooLong),
+            }
+        }
+        self.check_unlocked(&range)
+    }
+
+    /// Fails if a raw transaction has locked a key in this range of engine keys.
+    pub fn check_unlocked(&self, data: &KeyRange) -> Result<(), Unanswered> {
+        if self.may_have_locks
+            && data.start < data.end
+            && let Some(range) = space::raw_locks(data)
+        {
+            let mut locks = self.snapshot.iter(&range.start, &range.end)?;
+            if locks.next()? {
+                return Err(Unanswered::Blocked(Blocker::decode(
+                    locks.key(),
+                    &locks.value(),
+                )?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the stored form of a key's value. Fails if the key is locked.
+    fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+        if self.may_have_locks && space == Space::Plain {
+            let at = engine::raw_lock(key);
+            if let Some(lock) = self.lookup(&at)? {
+                return Err(Unanswered::Blocked(Blocker::decode(&at, &lock)?));
+            }
+        }
+        self.lookup(&space.engine_key(key))
+    }
+
+    pub(crate) fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+        match self.depth {
+            Depth::Disk => Ok(self.snapshot.get(engine_key)?),
+            Depth::Memory => match self.snapshot.get_cached(engine_key)? {
+                Cached::Found(value) => Ok(Some(value)),
+                Cached::Missing => Ok(None),
+                Cached::NeedsRead => Err(Unanswered::NotCached),
+            },
+        }
+    }
+
+    /// Decodes a stored value, returning `None` if it has expired. `region_time` caches the
+    /// region's time once it is read.
+    fn live(
+        &self,
+        stored: &Bytes,
+        region_time: &mut Option<PlacementTime>,
+    ) -> Result<Option<StoredValue>, Unanswered> {
+        let value = StoredValue::decode(stored)?;
+        if value.expires_at.is_none() {
+            return Ok(Some(value));
+        }
+        let time = match *region_time {
+            Some(time) => time,
+            None => *region_time.insert(self.region_time()?),
+        };
+        if value.expired_at(time) {
+            return Ok(None);
+        }
+        match value.expired_at(self.now) {
+            true => Err(Unanswered::TimeBehind(self.now)),
+            false => Ok(Some(value)),
+        }
+    }
+
+    /// Returns the region's time in the snapshot.
+    pub fn region_time(&self) -> Result<PlacementTime, Unanswered> {
+        Ok(self.machine_state()?.time)
+    }
+
+    /// Returns the region's machine state in the snapshot.
+    pub(crate) fn machine_state(&self) -> Result<MachineState, Unanswered> {
+        let Some(state) = self.lookup(&space::region_state_key(self.region.id))? else {
+            return Ok(MachineState::default());
+        };
+        let state = RegionState::decode(&state).map_err(|error| ReadError(error.to_string()))?;
+        Ok(MachineState::decode(&state.machine)?)
+    }
+}
+
+/// The action to take after visiting a key.
+pub(super) enum Step {
+    /// Continue with the next key.
+    Continue,
+    /// Stop the scan.
+    Stop,
+    /// Fail, because the response would be too large.
+    TooLong,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,264 @@
+//! Operator-initiated recovery of regions that have lost a majority of their voters.
+//!
+//! The replica to recover from, and the peers that remain, are chosen from the contents of all
+//! directories together. Committed membership changes are then appended to that replica's log
+//! ([`tinykv_replica::continue_without`]), and its damage mark, if any, is cleared. Each region is
+//! recovered in one durable step, so rerunning an interrupted recovery completes it.
+//!
+//! The removed peers are not members of the new epoch, so their votes no longer count. If one
+//! returns after all, it is informed of its removal and destroys itself.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_engine::{Engine, EngineError, EngineOptions};
+use tinykv_env::OsEnv;
+use tinykv_node::storage::Storage;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Role};
+use tinykv_raft::{Entry, EntryId, GroupId, HardState};
+use tinykv_replica::Peer;
+use tinykv_wal::{Batch, Record};
+
+use crate::decision::{Continuation, Decision, View, decide};
+use crate::{OfflineError, StoppedStore, pieces, unreadable};
+
+/// A recovery plan for the directories of some stopped stores.
+#[derive(Debug)]
+pub struct Recovery {
+    /// Regions that will continue without a majority of their voters.
+    pub continued: Vec<Continued>,
+    /// Regions that cannot be recovered from these directories.
+    pub blocked: Vec<Blocked>,
+    /// Number of regions that need no recovery.
+    pub whole: usize,
+}
+
+/// A region that will be recovered.
+#[derive(Debug)]
+pub struct Continued {
+    /// The region.
+    pub region: u64,
+    /// The region's range of user keys, or `None` if it has none. An empty end means unbounded.
+    pub keys: Option<(Bytes, Bytes)>,
+    /// The directory of the replica with the longest log.
+    pub dir: PathBuf,
+    /// The store of that replica.
+    pub store: u64,
+    /// The index and term of that replica's last entry.
+    pub last: (u64, u64),
+    /// Stores whose replicas remain members.
+    pub survivors: Vec<u64>,
+    /// Stores whose replicas are removed from the region.
+    pub given_up: Vec<u64>,
+    /// Whether the replica was marked as damaged, in which case more than its last writes may be
+    /// missing.
+    pub was_damaged: bool,
+    step: Step,
+}
+
+/// A region that cannot be recovered.
+#[derive(Debug)]
+pub struct Blocked {
+    /// The region.
+    pub region: u64,
+    /// As in [`Continued::keys`].
+    pub keys: Option<(Bytes, Bytes)>,
+    /// The reason the region cannot be recovered.
+    pub reason: String,
+}
+
+/// The changes to write to one region's log.
+#[derive(Debug)]
+struct Step {
+    group: GroupId,
+    /// The log's last entry at planning time. It must be unchanged when the step is written.
+    log_last: EntryId,
+    /// The entry up to which to truncate the log, if the tree is ahead of the log.
+    truncate: Option<EntryId>,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+}
+
+impl Recovery {
+    /// Inspects the directories of stopped stores and plans their recovery, without modifying them.
+    ///
+    /// # Errors
+    /// Fails if a directory cannot be read or is in use.
+    pub fn plan(dirs: &[PathBuf]) -> Result<Recovery, OfflineError> {
+        let stores: Vec<StoppedStore> = dirs
+            .iter()
+            .map(|dir| StoppedStore::open(dir))
+            .collect::<Result<_, _>>()?;
+        let mut regions: BTreeMap<GroupId, Vec<(&StoppedStore, View)>> = BTreeMap::new();
+        for store in &stores {
+            if store.replicas.is_empty() && !store.regions.is_empty() {
+                let cause = "its log cannot be applied, so no region can be recovered from it; `export \
+                             --data-dir` saves what the tables hold";
+                return Err(unreadable(&store.dir, &cause));
+            }
+            for (group, view) in store.views() {
+                regions.entry(group).or_default().push((store, view));
+            }
+        }
+        let mut recovery = Recovery {
+            continued: Vec::new(),
+            blocked: Vec::new(),
+            whole: 0,
+        };
+        for (group, found) in regions {
+            let (stores, views): (Vec<&StoppedStore>, Vec<View>) = found.into_iter().unzip();
+            match decide(&views) {
+                Decision::Whole => recovery.whole += 1,
+                Decision::Blocked(reason) => recovery.blocked.push(Blocked {
+                    region: group.0,
+                    keys: views
+                        .first()
+                        .and_then(|it| pieces::keys_of(&it.state.region)),
+                    reason,
+                }),
+                Decision::Continue(continuation) => {
+                    let best = continuation.best;
+                    match stores[best].continued(group, &views[best], continuation) {
+                        Ok(continued) => recovery.continued.push(continued),
+                        Err(blocked) => recovery.blocked.push(blocked),
+                    }
+                }
+            }
+        }
+        Ok(recovery)
+    }
+
+    /// Executes the plan durably. The stores can be started afterwards.
+    ///
+    /// # Errors
+    /// Fails if a directory has changed since planning, or cannot be written. Completed steps
+    /// remain in effect, and a new plan finishes the recovery.
+    pub fn carry_out(&self) -> Result<(), Failure> {
+        let mut by_dir: BTreeMap<&Path, Vec<&Continued>> = BTreeMap::new();
+        for continued in &self.continued {
+            by_dir.entry(&continued.dir).or_default().push(continued);
+        }
+        by_dir
+            .into_iter()
+            .try_for_each(|(dir, regions)| write(dir, &regions))
+    }
+}
+
+impl StoppedStore {
+    /// Returns a view of every replica that has a region state.
+    fn views(&self) -> impl Iterator<Item = (GroupId, View)> {
+        self.regions.iter().filter_map(|state| {
+            let group = state.region.id;
+            let replica = self.replicas.get(&group)?;
+            let is_ahead = (replica.last).is_some_and(|last| replica.applied.index > last.index);
+            // Applied and flushed data needs no log, so the log restarts after it.
+            let problem = replica.problem.clone().filter(|_| !is_ahead);
+            let view = View {
+                peer: replica.peer,
+                state: state.clone(),
+                last: match replica.last {
+                    Some(last) if !is_ahead => last,
+                    _ => replica.applied,
+                },
+                term: replica.term,
+                is_damaged: replica.is_damaged || is_ahead || self.failed_sync.is_some(),
+                problem,
+            };
+            Some((group, view))
+        })
+    }
+
+    fn continued(
+        &self,
+        group: GroupId,
+        view: &View,
+        continuation: Continuation,
+    ) -> Result<Continued, Blocked> {
+        let keys = pieces::keys_of(&view.state.region);
+        let log_last = self.replicas.get(&group).and_then(|replica| replica.last);
+        let Some(log_last) = log_last else {
+            let reason = "it comes from a split that its parent has yet to apply: start the stores \
+                          once, stop them, and recover again";
+            return Err(Blocked {
+                region: group.0,
+                keys,
+                reason: reason.to_owned(),
+            });
+        };
+        let Continuation { entries, term, .. } = continuation;
+        let end = entries.last().map_or(view.last, |entry| entry.id);
+        let stores = |peers: &[Peer]| peers.iter().map(|peer| peer.store.0).collect();
+        Ok(Continued {
+            region: group.0,
+            keys,
+            dir: self.dir.clone(),
+            store: view.peer.store.0,
+            last: (view.last.index.0, view.last.term.0),
+            survivors: stores(&continuation.survivors),
+            given_up: stores(&continuation.given_up),
+            was_damaged: view.is_damaged,
+            step: Step {
+                group,
+                log_last,
+                truncate: (view.last.index > log_last.index).then_some(view.last),
+                entries,
+                hard_state: HardState {
+                    term,
+                    vote: None,
+                    commit: end.index,
+                },
+            },
+        })
+    }
+}
+
+/// Appends the recovery entries to the logs of the given regions in one store.
+fn write(path: &Path, regions: &[&Continued]) -> Result<(), Failure> {
+    let dir = DataDir::open(OsEnv::shared(), path, Role::Store)?;
+    // Open the storage as the next start would, which records any failed fsync in the log.
+    drop(Storage::open(&dir, EngineOptions::default())?);
+    let failed = |error: EngineError| Failure::storage(format!("{}: {error}", path.display()));
+    let opened = Engine::open(
+        Arc::clone(dir.env()),
+        &dir.engine_dir(),
+        EngineOptions::default(),
+    );
+    let (_engine, mut recovery) = opened.map_err(failed)?;
+    let mut batch = Batch::default();
+    for Continued { step, .. } in regions {
+        let found = recovery.groups.get(&step.group);
+        if found.is_none_or(|found| found.log.last != step.log_last) {
+            let what = "has changed since the plan was made: plan again";
+            return Err(Failure::storage(format!("{} {what}", path.display())));
+        }
+        batch.extend(step.records());
+    }
+    let wal = &mut recovery.writer;
+    let mut write = || {
+        wal.append(&batch)?;
+        wal.sync()?;
+        let groups: Vec<GroupId> = regions.iter().map(|it| it.step.group).collect();
+        wal.clear_damage(&groups)
+    };
+    write().map_err(|error| failed(error.into()))
+}
+
+impl Step {
+    fn records(&self) -> Batch {
+        let group = self.group;
+        let truncated = self.truncate.map(|upto| Record::Truncated { group, upto });
+        let entries = (!self.entries.is_empty()).then(|| Record::Entries {
+            group,
+            entries: self.entries.clone(),
+        });
+        let hard_state = Record::HardState {
+            group,
+            hard_state: self.hard_state,
+        };
+        let records = truncated.into_iter().chain(entries).chain([hard_state]);
+        Batch::from(records.collect::<Vec<_>>())
+    }
+}
