@@ -141,8 +141,12 @@ mod tests {
     #[test]
     fn libraries_speak_from_warnings_up() {
         let shows = |level, target: &str, event| events_of(level).would_enable(target, &event);
-        assert!(shows(LogLevel::Info, "tinykv_store::run", Level::INFO));
-        assert!(!shows(LogLevel::Info, "tinykv_store::run", Level::DEBUG));
+        assert!(shows(LogLevel::Info, "tinykv_store::process", Level::INFO));
+        assert!(!shows(
+            LogLevel::Info,
+            "tinykv_store::process",
+            Level::DEBUG
+        ));
         assert!(shows(LogLevel::Debug, "h2::codec", Level::WARN));
         assert!(!shows(LogLevel::Debug, "h2::codec", Level::INFO));
         assert!(!shows(LogLevel::Error, "h2::codec", Level::WARN));

@@ -42,39 +42,15 @@
 //!   values, commands and responses ([`limits`]) are limited. At a limit, requests wait briefly and
 //!   are then refused.
 
-pub mod admission;
-pub mod checks;
-pub mod clock;
-pub mod collect;
-pub mod commits;
-pub mod deadlocks;
-pub mod lock_waits;
-pub mod long_reads;
-pub mod outcome;
-mod raw_locks;
-pub mod service;
-pub mod timestamps;
+mod backup;
+pub mod context;
+mod feed;
+pub mod mvcc;
+pub mod process;
+pub mod raw;
+pub mod regions;
+pub mod serve;
 
-mod own_regions;
-
-pub mod load_split;
-pub mod splitting;
-
-pub mod bootstrap;
-pub mod placement;
-pub mod platform;
-pub mod reporting;
-
-mod activity;
-mod backups;
-pub mod check;
-mod cloning;
-pub mod expiry;
-mod watchers;
-
-pub mod config;
-mod run;
-
-pub use run::{main, run};
+pub use process::{main, run};
 pub use tinykv_process::memory::{BUDGET_MIN as MEMORY_MIN, system_budget};
 pub use tinykv_process::settings::VERSION;

@@ -20,8 +20,8 @@ use tinykv_node::storage::leader_priority::Shortage;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
-use tinykv_store::reporting::orphans::is_orphan;
-use tinykv_store::splitting::{Places, SplitReason};
+use tinykv_store::regions::reporting::orphans::is_orphan;
+use tinykv_store::regions::splitting::{Places, SplitReason};
 use tinykv_transaction::Timestamp;
 
 use self::collection::Collection;

@@ -21,18 +21,18 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_checker::Operation;
 use tinykv_client::retry::Failure;
 use tinykv_env::Prng;
+use tinykv_isolation::history::History;
 use tinykv_keys::Asker;
 use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
-use tinykv_store::platform::{RegionAnswer, RegionCall};
+use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
 use super::runtime::Tasks;
 use net::Net;
 use teller::Teller;
-use tinykv_checker::Operation;
-use tinykv_isolation::history::History;
 
 pub(super) use net::Syscall;
 

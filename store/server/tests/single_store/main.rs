@@ -22,7 +22,7 @@ use tinykv_proto::store::RawCountRequest;
 use tinykv_proto::store::store_client::StoreClient;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
 use tinykv_proto::{errorpb, kvrpcpb as pb, metapb};
-use tinykv_store::config::Settings;
+use tinykv_store::process::config::Settings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;

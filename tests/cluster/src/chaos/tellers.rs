@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::{LeaderCalls, TransactionClient, TransactionError, TransactionOptions};
 use tinykv_env::Prng;
+use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
+use tinykv_isolation::jobs::{Job, list};
 use tinykv_proto::kvrpcpb::CheckTxnStatusRequest;
-use tinykv_store::platform::{RegionAnswer, RegionCall};
+use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::load::PARTS;
-use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
-use tinykv_isolation::jobs::{Job, list};
 
 const TELLERS: u64 = 4;
 /// A call is given up after this time while the nemesis strikes, and after that one in the audit.

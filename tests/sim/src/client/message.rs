@@ -6,7 +6,7 @@ use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
 use tinykv_proto::{backup, kvrpcpb, store};
-use tinykv_store::service::Calls;
+use tinykv_store::serve::Calls;
 use tonic::Status;
 
 /// A request on its way to a store, or its answer on the way back.

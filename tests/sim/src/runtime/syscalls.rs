@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tinykv_replica::{Event, Outcome, Shard, StateMachine, StoreId, WaiterId};
-use tinykv_store::platform::PlatformFuture;
+use tinykv_store::context::platform::PlatformFuture;
 use tokio::sync::oneshot;
 
 use super::super::client::Packet;

@@ -7,7 +7,7 @@ use tinykv_lsm::{CompactionFilter, Lsm, LsmError};
 use tinykv_machine::apply::StoreMachine;
 use tinykv_machine::space;
 use tinykv_replica::{RegionState, StateMachine, read_pairs};
-use tinykv_store::expiry::Expiry;
+use tinykv_store::raw::expiry::Expiry;
 
 use super::super::event::Context;
 use super::super::host::{HostError, without_faults};
@@ -43,7 +43,7 @@ impl Store {
         self.host.options.lsm.compaction_filter = Some(self.collection.clone());
     }
 
-    /// Does what `tinykv_store::expiry::run` does in a process, once history has been cleared.
+    /// Does what `tinykv_store::raw::expiry::run` does in a process, once history has been cleared.
     pub(super) fn refresh_collection(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
         let (_, cleared) = life.reporting.told.history();

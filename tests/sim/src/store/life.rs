@@ -20,12 +20,12 @@ use tinykv_process::spawn::Fatal;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
-use tinykv_store::clock::PlacementClock;
-use tinykv_store::load_split::watch::Thresholds;
-use tinykv_store::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
-use tinykv_store::service::Calls;
-use tinykv_store::splitting::Splitter;
-use tinykv_store::splitting::sizes::Sizes;
+use tinykv_store::context::clock::PlacementClock;
+use tinykv_store::regions::load_split::watch::Thresholds;
+use tinykv_store::regions::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
+use tinykv_store::regions::splitting::Splitter;
+use tinykv_store::regions::splitting::sizes::Sizes;
+use tinykv_store::serve::Calls;
 
 use super::super::envelope::{CLUSTER, starts};
 use super::super::event::{Asker, Context};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
-use tinykv_store::platform::Orders;
+use tinykv_store::context::platform::Orders;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;

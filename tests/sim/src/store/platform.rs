@@ -24,9 +24,11 @@ use tinykv_replica::{
     AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, Presence, Proposal,
     ReadRequest, RegionEpoch, StoreId,
 };
-use tinykv_store::placement::CallError;
-use tinykv_store::platform::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
-use tinykv_store::service::convert;
+use tinykv_store::context::placement::CallError;
+use tinykv_store::context::platform::{
+    Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall,
+};
+use tinykv_store::serve::convert;
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 

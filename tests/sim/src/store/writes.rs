@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tinykv_replica::WaiterId;
-use tinykv_store::platform::PlatformFuture;
+use tinykv_store::context::platform::PlatformFuture;
 
 use super::super::client::Mark;
 

@@ -13,7 +13,7 @@ use tinykv_env::Prng;
 use tinykv_keys::Asker;
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
-use tinykv_store::platform::{RegionAnswer, RegionCall};
+use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
 use super::super::client::{Asked, Mark, Packet};

@@ -1,0 +1,112 @@
+//! Restores pairs with conditional writes, which never replace an existing value.
+
+use std::sync::Arc;
+
+use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Condition, NewExpiry, Operation};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::read::View;
+use tinykv_proto::backup::{Family, Pair};
+use tinykv_transaction::command::Action;
+
+use super::compare::look_up;
+use super::restore::is_expired;
+use crate::serve::call::Destination;
+use crate::serve::read::First;
+use crate::serve::{Calls, Failed};
+
+impl Calls {
+    /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs
+    /// from the backup afterwards.
+    pub(super) async fn add_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: &[Pair],
+    ) -> Result<u64, Failed> {
+        let pairs: Arc<[Pair]> = pairs.into();
+        let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
+        let has_transactions = self.shared.told.cluster_version() >= Operation::TRANSACTION_FROM;
+        match family {
+            _ if absent.is_empty() => {}
+            // If a key has received a value since it was read, the commit fails and the caller
+            // retries.
+            Family::Transactional => self.commit_pairs(to, &absent, Action::Insert).await?,
+            _ if has_transactions => self.put_if_absent(to, absent).await?,
+            _ => self.put_each_if_absent(to, absent).await?,
+        }
+        Ok(self.compare_pairs(to, family, pairs).await?.different)
+    }
+
+    async fn absent_pairs(
+        &self,
+        to: &Destination,
+        family: Family,
+        pairs: Arc<[Pair]>,
+    ) -> Result<Vec<Pair>, Failed> {
+        let space = to.space;
+        let read = move |view: &View<'_>| {
+            let found = pairs.iter().zip(look_up(view, family, space, &pairs)?);
+            let absent = found.filter(|(pair, value)| {
+                !is_expired(pair, view.now)
+                    && value.as_ref().is_none_or(|it| it.expired_at(view.now))
+            });
+            Ok(absent.map(|(pair, _)| pair.clone()).collect())
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |_, _| {},
+        )
+        .await
+    }
+
+    async fn put_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+        let step = |pair: Pair| Step {
+            key: pair.key,
+            when: When::IfAbsent,
+            change: Change::Put {
+                payload: pair.value,
+                expiry: match pair.expires_at_ms {
+                    0 => NextExpiry::Never,
+                    at => NextExpiry::At(PlacementTime(at)),
+                },
+            },
+            tells_payload: false,
+        };
+        let transaction = Transaction {
+            expected: Vec::new(),
+            steps: pairs.into_iter().map(step).collect(),
+        };
+        match self.transact(to, transaction).await? {
+            Transacted::Done(_) => Ok(()),
+            Transacted::Unexpected | Transacted::TooLong => Err(Refused::AnswerTooLong.into()),
+        }
+    }
+
+    /// Like `put_if_absent`, for a cluster version without transactions.
+    async fn put_each_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+        let (now, mut writes) = (self.time(), Vec::new());
+        for pair in &pairs {
+            let ttl_ms = match pair.expires_at_ms {
+                0 => 0,
+                at => at.saturating_sub(now.0).max(1),
+            };
+            let expiry = NewExpiry::After { ttl_ms };
+            let put = plan::put_if(
+                to.space,
+                &pair.key,
+                &pair.value,
+                Condition::IfAbsent,
+                expiry,
+            )?;
+            writes.push(self.change(to, put));
+        }
+        futures::future::try_join_all(writes).await.map(drop)
+    }
+}

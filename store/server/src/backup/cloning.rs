@@ -1,0 +1,120 @@
+//! Creates the data directory of a clone's store: hard links to the tables of a snapshot, and no
+//! log.
+//!
+//! The new store keeps the regions that its parent led, and holds the only peer of each. Their
+//! states are kept in the file `INHERITED` until the peers are created at the first start.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use tinykv_env::{Env, OsEnv};
+use tinykv_lsm::{Ingest, Lsm, LsmOptions, Snapshot};
+use tinykv_machine::space;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_checked};
+use tinykv_proto::backup::ManageRequest;
+use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
+
+use crate::regions::reporting::Reporting;
+use crate::serve::Calls;
+
+const INHERITED: &str = "INHERITED";
+
+pub(crate) fn seed(
+    calls: &Calls,
+    parent: &Reporting,
+    request: &ManageRequest,
+    path: &Path,
+) -> Result<(), Failure> {
+    let (snapshot, regions) = calls
+        .captured(request.moment)
+        .ok_or_else(|| Failure::other("the snapshot is gone: try again"))?;
+    let env = OsEnv::shared();
+    let mut dir = DataDir::open(env.clone(), path, Role::Store)?;
+    dir.establish(request.cluster_id, parent.store.0)?;
+    dir.record()
+        .adopt(parent.told.cluster_version())
+        .map_err(Failure::storage)?;
+    let tree = dir.engine_dir().join("lsm");
+    parent
+        .platform
+        .lsm()
+        .checkpoint_at(&snapshot, &tree)
+        .map_err(Failure::storage)?;
+    let others = Ingest {
+        drop: outside(&regions),
+        ..Ingest::default()
+    };
+    Lsm::open(env.clone(), &tree, LsmOptions::default())
+        .and_then(|copy| copy.ingest(&others))
+        .map_err(Failure::storage)?;
+    let states = regions
+        .into_iter()
+        .map(|region| Ok(inherit(&snapshot, region, parent.store)?.encode().to_vec()));
+    let text = serde_json::to_string(&states.collect::<Result<Vec<_>, Failure>>()?)
+        .map_err(Failure::other)?;
+    write_checked(env.as_ref(), path, INHERITED, &text).map_err(Failure::storage)
+}
+
+/// Returns the peers that a clone still has to create.
+pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Failure> {
+    let birth = |state: Vec<u8>| {
+        let state = RegionState::decode(&Bytes::from(state)).ok()?;
+        Some(Birth {
+            peer: *state.region.peers.first()?,
+            state,
+        })
+    };
+    let births = |text: String| {
+        serde_json::from_str::<Vec<_>>(&text)
+            .ok()?
+            .into_iter()
+            .map(birth)
+            .collect::<Option<_>>()
+    };
+    read_checked(env, dir, INHERITED)?
+        .map(|text| births(text).ok_or_else(|| damaged(&dir.join(INHERITED))))
+        .transpose()
+}
+
+/// Removes the file `INHERITED`. Call this once the created peers are durable.
+pub(crate) fn forget_births(env: &dyn Env, dir: &Path) -> std::io::Result<()> {
+    env.remove_file(&dir.join(INHERITED))?;
+    env.sync_dir(dir)
+}
+
+fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<RegionState, Failure> {
+    let stored = snapshot
+        .get(&space::region_state_key(region.id))
+        .map_err(Failure::storage)?;
+    let state = stored
+        .map(|it| RegionState::decode(&it))
+        .transpose()
+        .map_err(Failure::storage)?;
+    let own = region
+        .peer_on(store)
+        .ok_or_else(|| Failure::other("a region has moved: try again"))?;
+    let region = Region {
+        peers: vec![Peer::voter(own.id, store)],
+        ..region
+    };
+    Ok(RegionState::new(
+        region,
+        true,
+        state.unwrap_or_default().machine,
+    ))
+}
+
+/// Returns the engine key ranges that are outside these regions.
+fn outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
+    let mut borders = vec![Bytes::from_static(&[0]), Bytes::from_static(&[u8::MAX])];
+    borders.extend(
+        regions
+            .iter()
+            .flat_map(space::ranges)
+            .flat_map(|range| [range.start, range.end]),
+    );
+    borders.sort();
+    let gaps = borders.chunks_exact(2).filter(|gap| gap[0] < gap[1]);
+    gaps.map(|gap| (gap[0].clone(), gap[1].clone())).collect()
+}

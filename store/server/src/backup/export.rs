@@ -1,0 +1,154 @@
+//! Writes a region's backup files, throttled so that clients keep most of the CPU.
+
+use std::mem::take;
+use std::time::Duration;
+
+use tinykv_backup::file::Writer;
+use tinykv_keys::Bounds;
+use tinykv_machine::space;
+use tinykv_proto::backup::{ExportRegionRequest, ExportRegionResponse, Family, Part};
+use tinykv_transaction::Timestamp;
+
+use super::pairs::Pairs;
+use super::source::Source;
+use crate::context::platform::Platform;
+use crate::serve::call::{Call, Destination};
+use crate::serve::{Calls, Failed};
+
+/// Timeout for taking a region's snapshot, including the handling of its locks.
+const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A backup uses 1/N of a busy store's CPU. N grows with the write load, between these bounds.
+const PARTS_MIN: f64 = 40.0;
+const PARTS_MAX: f64 = 200.0;
+/// Number of recent writes per processor that increase N by one.
+const WRITES_PER_PART: f64 = 50.0;
+/// A store is busy if it has applied this many writes in the current and the previous second.
+const BUSY_WRITES: u64 = 100;
+
+impl Call for ExportRegionRequest {
+    const IS_TIMED: bool = false;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<ExportRegionResponse, Failed> {
+        let to = Destination::new(
+            self.context.as_ref(),
+            "",
+            deadline.min(calls.deadline(SOURCE_TIME_MAX)),
+        )?;
+        let source = match self.moment {
+            0 => calls.source(&to, Timestamp(self.timestamp)).await?,
+            moment => {
+                calls
+                    .captured_source(moment, to.target.region, self.committed.clone())
+                    .await?
+            }
+        };
+        match source.stamp.is_some() && source.stamp == self.previous {
+            true => Ok(ExportRegionResponse::default()),
+            false => calls.export(&self, source).await,
+        }
+    }
+}
+
+impl Calls {
+    async fn export(
+        &self,
+        request: &ExportRegionRequest,
+        source: Source,
+    ) -> Result<ExportRegionResponse, Failed> {
+        let platform = self.shared.platform.as_ref();
+        let place = platform.backup_place(&request.url)?;
+        place.check_claimed().await?;
+        let bounds = space::bounds(&source.region)
+            .intersection(&Bounds::new(&request.start_key, &request.end_key));
+        let (start_key, end_key) = (bounds.start.to_vec().into(), bounds.end.to_vec().into());
+        let mut part = Part {
+            start_key,
+            end_key,
+            stamp: source.stamp,
+            files: Vec::new(),
+        };
+        let (mut written_bytes, mut pace, version) =
+            (0, Pace::new(platform), Timestamp(request.timestamp));
+        for family in [Family::Raw, Family::KeyspaceRaw, Family::Transactional] {
+            let (source, start, end) =
+                (source.clone(), part.start_key.clone(), part.end_key.clone());
+            let pairs = self.on_pool(move || {
+                Ok(Pairs::new(
+                    source,
+                    &Bounds::new(&start, &end),
+                    family,
+                    version,
+                )?)
+            });
+            let (Some(mut pairs), mut writer) = (pairs.await?, Writer::default()) else {
+                continue;
+            };
+            while !pairs.is_over() {
+                let begun = platform.now();
+                let turn = move || {
+                    pairs.turn(&mut writer)?;
+                    let full = (writer.is_full() || pairs.is_over()).then(|| take(&mut writer));
+                    Ok((pairs, writer, full.and_then(|it| it.finish(family))))
+                };
+                let finished;
+                (pairs, writer, finished) = self.on_pool(turn).await?;
+                pace.rest(platform.now().saturating_sub(begun)).await;
+                if let Some((file, contents)) = finished {
+                    written_bytes += place.write_file(&file, contents).await?;
+                    part.files.push(file);
+                }
+            }
+            part.stamp.take_if(|_| pairs.has_later);
+        }
+        Ok(ExportRegionResponse {
+            part: Some(part),
+            written_bytes,
+            ..ExportRegionResponse::default()
+        })
+    }
+}
+
+/// Throttles an export by sleeping between its turns while the store is busy.
+struct Pace<'a> {
+    platform: &'a dyn Platform,
+    /// The engine's sequence number at the start of the previous and of the current second.
+    sequences: [u64; 2],
+    second_begun: Duration,
+    processors: f64,
+}
+
+impl Pace<'_> {
+    fn new(platform: &dyn Platform) -> Pace<'_> {
+        Pace {
+            platform,
+            sequences: [platform.lsm().snapshot().sequence().0; 2],
+            second_begun: platform.env().now(),
+            processors: platform.processors() as f64,
+        }
+    }
+
+    async fn rest(&mut self, worked: Duration) {
+        const SECOND: Duration = Duration::from_secs(1);
+        let (now, sequence) = (
+            self.platform.env().now(),
+            self.platform.lsm().snapshot().sequence().0,
+        );
+        if now >= self.second_begun + SECOND {
+            (self.sequences, self.second_begun) = ([self.sequences[1], sequence], now);
+        }
+        let writes = sequence.saturating_sub(self.sequences[0]);
+        if writes >= BUSY_WRITES {
+            let parts =
+                (writes as f64 / self.processors / WRITES_PER_PART).clamp(PARTS_MIN, PARTS_MAX);
+            let factor = (parts / self.processors - 1.0).max(0.0);
+            self.platform
+                .sleep(worked.mul_f64(factor).min(SECOND))
+                .await;
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The `tinykv.backup.Backup` service and the backup schedule. The store that leads the first
+//! region coordinates backups, one at a time.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tinykv_backup::{Cluster, Error, Job, Place, Removal};
+use tinykv_process::security::Session;
+use tinykv_proto::backup as pb;
+use tinykv_proto::backup::backup_server::Backup;
+use tinykv_proto::backup::{Progress, StartRequest};
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupResult, BackupsRequest};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status};
+
+use crate::mvcc::gc::leads_the_first;
+use crate::regions::reporting::Reporting;
+use crate::serve::Calls;
+
+/// Interval at which the store asks placement whether a backup is due.
+const SCHEDULE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Memory required per concurrently processed file. A store processes at most four files at once;
+/// further calls wait.
+const MEMORY_PER_FILE: u64 = 256 << 20;
+
+/// The most recent backup, with its result once it has finished.
+type Last = (Arc<Job>, Option<Result<(), Error>>);
+
+/// Coordinates backups and serves this store's part of them.
+#[derive(Clone)]
+pub(crate) struct Backups {
+    calls: Calls,
+    reporting: Reporting,
+    cluster: Arc<Cluster>,
+    /// A single permit, held by the backup in progress.
+    turn: Arc<Semaphore>,
+    files: Arc<Semaphore>,
+    last: Arc<Mutex<Option<Last>>>,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        calls: Calls,
+        reporting: Reporting,
+        cluster: Cluster,
+        memory: u64,
+    ) -> Backups {
+        let files = Arc::new(Semaphore::new(
+            (memory / MEMORY_PER_FILE).clamp(1, 4) as usize
+        ));
+        Backups {
+            calls,
+            reporting,
+            cluster: Arc::new(cluster),
+            turn: Arc::new(Semaphore::new(1)),
+            files,
+            last: Arc::default(),
+        }
+    }
+
+    /// Starts scheduled backups when they are due, until the store stops.
+    pub(crate) async fn follow_schedule(self) {
+        while tokio::time::timeout(SCHEDULE_INTERVAL, self.reporting.stop.requested())
+            .await
+            .is_err()
+        {
+            self.calls.expire_moments();
+            if leads_the_first(self.reporting.platform.as_ref())
+                && self.turn.available_permits() > 0
+                && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await
+                && let Some(schedule) = answer
+                    .status
+                    .filter(|it| it.is_due)
+                    .and_then(|it| it.schedule)
+                && let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned()
+            {
+                let request = StartRequest {
+                    url: schedule.url,
+                    is_one_moment: schedule.is_one_moment,
+                    only_checks: false,
+                };
+                if let Err(error) = self
+                    .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))
+                    .await
+                {
+                    self.report(request.url, 0, Some(&error)).await;
+                }
+            }
+        }
+    }
+
+    async fn begin(
+        &self,
+        turn: OwnedSemaphorePermit,
+        request: &StartRequest,
+        keep: Option<NonZeroUsize>,
+    ) -> Result<Progress, Error> {
+        let job = Arc::new(Job::new(Arc::clone(&self.cluster), request).await?);
+        *self.last.lock() = Some((Arc::clone(&job), None));
+        let (this, progress) = (self.clone(), job.progress());
+        let task = async move {
+            let outcome = tokio::select! {
+                outcome = this.run(&job, keep) => outcome,
+                () = this.reporting.stop.requested() => return,
+            };
+            let mut last = this.last.lock();
+            *last = Some((job, Some(outcome)));
+            drop(turn);
+        };
+        self.reporting.platform.spawn("backup", Box::pin(task));
+        Ok(progress)
+    }
+
+    async fn run(&self, job: &Job, keep: Option<NonZeroUsize>) -> Result<(), Error> {
+        let (url, outcome) = (job.progress().url, job.run().await);
+        let removed = match (&outcome, keep) {
+            (Ok(()), Some(keep)) => {
+                let removal = async { Place::open(&url)?.remove(&Removal::AllBut(keep)).await };
+                removal.await.map(drop)
+            }
+            _ => Ok(()),
+        };
+        self.report(url, job.time_ms(), outcome.as_ref().err())
+            .await;
+        match removed {
+            Ok(()) => {}
+            Err(Error::InUse(reason)) => {
+                tracing::info!("old backups are kept until the next one: {reason}")
+            }
+            // A result without a URL does not change the time of the next backup.
+            Err(error) => {
+                let error = Error::Refused(format!("it is whole, but older ones stay: {error}"));
+                self.report(String::new(), 0, Some(&error)).await;
+            }
+        }
+        outcome
+    }
+
+    async fn report(&self, url: String, at_ms: u64, error: Option<&Error>) {
+        match error {
+            None => tracing::info!(url, "a backup is complete"),
+            Some(error) => tracing::warn!(url, "a backup failed: {error}"),
+        }
+        let result = BackupResult {
+            url,
+            at_ms,
+            error: error.map(Error::to_string).unwrap_or_default(),
+        };
+        let request = BackupsRequest {
+            header: None,
+            change: Some(Change::Result(result)),
+        };
+        if let Err(error) = self.cluster.link().call_until_answered(request).await {
+            tracing::warn!("the end of a backup is not recorded: {error}");
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        let Some((job, outcome)) = self.last.lock().clone() else {
+            return Progress::default();
+        };
+        let is_over = outcome.is_some();
+        let error = outcome
+            .and_then(Result::err)
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        Progress {
+            is_over,
+            error,
+            ..job.progress()
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Backup for Backups {
+    async fn start(&self, request: Request<StartRequest>) -> Result<Response<Progress>, Status> {
+        if request.get_ref().only_checks {
+            let job = Job::new(Arc::clone(&self.cluster), request.get_ref()).await;
+            job.map_err(status)?.check().await.map_err(status)?;
+            return Ok(Response::new(Progress::default()));
+        }
+        let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
+            let Progress { url, regions, regions_done, .. } = self.progress();
+            Status::failed_precondition(format!("a backup to {url} is in progress, at {regions_done} of {regions} regions: try again after it"))
+        })?;
+        let progress = self.begin(turn, request.get_ref(), None).await;
+        let progress = progress.map_err(status)?;
+        audit(&request, &format!("backup to {}", progress.url));
+        Ok(Response::new(progress))
+    }
+
+    async fn watch(&self, _: Request<pb::WatchRequest>) -> Result<Response<Progress>, Status> {
+        Ok(Response::new(self.progress()))
+    }
+
+    async fn export_region(
+        &self,
+        request: Request<pb::ExportRegionRequest>,
+    ) -> Result<Response<pb::ExportRegionResponse>, Status> {
+        let _file = self.files.acquire().await;
+        self.calls.serve(request).await
+    }
+
+    async fn restore_file(
+        &self,
+        request: Request<pb::RestoreFileRequest>,
+    ) -> Result<Response<pb::RestoreFileResponse>, Status> {
+        if let pb::RestoreFileRequest {
+            writes: true,
+            url,
+            file: Some(file),
+            ..
+        } = request.get_ref()
+        {
+            audit(&request, &format!("restore {url}/data/{}", file.sha256));
+        }
+        let _file = self.files.acquire().await;
+        self.calls.serve(request).await
+    }
+
+    async fn moment(
+        &self,
+        request: Request<pb::MomentRequest>,
+    ) -> Result<Response<pb::MomentResponse>, Status> {
+        self.calls
+            .moment(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+}
+
+/// Converts an error that prevents a backup from starting into a gRPC status.
+fn status(error: Error) -> Status {
+    match error {
+        Error::Unavailable(sentence) => Status::unavailable(sentence),
+        // A bucket that is unreachable from the start most likely has a wrong endpoint.
+        error => Status::failed_precondition(error.to_string()),
+    }
+}
+
+fn audit<T>(request: &Request<T>, action: &str) {
+    if let Some(session) = request.extensions().get::<Session>() {
+        session.changed(action, None);
+    }
+}

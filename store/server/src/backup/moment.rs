@@ -1,0 +1,311 @@
+//! A store's part in a [`tinykv_backup::Moment`].
+//!
+//! Together, the snapshots form a state that a crash of all stores could have left. A cross-region
+//! transaction on raw keys may be half applied in them. It is included in full if any snapshot has
+//! its record as committed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use tinykv_command::Operation;
+use tinykv_command::locking::{Intent, Lock, Record};
+use tinykv_keys::Asker;
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::Snapshot;
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::raw::read::View;
+use tinykv_machine::space::Space;
+use tinykv_proto::backup::{MomentRequest, MomentResponse, RawTransaction, Stamp, Step};
+use tinykv_raft::GroupId;
+use tinykv_replica::Region;
+use tinykv_transaction::Timestamp;
+use tonic::Status;
+
+use super::source::Source;
+use crate::mvcc::commits::Wanted;
+use crate::serve::call::Destination;
+use crate::serve::convert::region_to_proto;
+use crate::serve::read::First;
+use crate::serve::routing::{RegionError, Target};
+use crate::serve::{Calls, Failed};
+
+/// Maximum duration of a write pause. After that, writes resume and the moment fails.
+const PAUSE_MAX: Duration = Duration::from_millis(80);
+
+/// Time for which a moment is kept after its last step.
+const LIFE: Duration = Duration::from_secs(60);
+
+const STEP_TIME_MAX: Duration = Duration::from_secs(10);
+const MOMENTS_MAX: usize = 8;
+const REGIONS_AT_ONCE: usize = 64;
+
+/// The moments that a store takes part in, by their ids.
+#[derive(Debug, Default)]
+pub(crate) struct Moments {
+    all: Mutex<BTreeMap<u64, Moment>>,
+    /// Lets writes skip the lock when no pause is active. Modified only while holding that lock.
+    may_pause: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Moment {
+    ends: Duration,
+    pauses_transactions: bool,
+    paused_at: Option<Duration>,
+    /// The regions that this store led before the pause.
+    led: Vec<(Target, Stamp)>,
+    sources: BTreeMap<GroupId, Source>,
+}
+
+impl Calls {
+    /// Executes one step of a moment.
+    pub(crate) async fn moment(&self, request: MomentRequest) -> Result<MomentResponse, Status> {
+        let (id, version, moments) = (
+            request.moment,
+            Timestamp(request.timestamp),
+            &self.shared.moments,
+        );
+        let step = async {
+            match request.step() {
+                Step::Prepare => self.prepare(id, version).await?,
+                Step::Pause => self.with_moment(id, |moment| {
+                    moment.paused_at = Some(self.shared.platform.now());
+                    moments.may_pause.store(true, Ordering::SeqCst);
+                })?,
+                Step::Capture => return self.capture(id, version).await,
+                Step::Keep => self.with_moment(id, |_| ())?,
+                Step::Release => drop(moments.all.lock().remove(&id)),
+            }
+            Ok(MomentResponse::default())
+        };
+        step.await.map_err(|failed| match failed {
+            Failed::Region(RegionError::Busy { reason, .. }) => Status::unavailable(reason),
+            Failed::Region(_) => Status::unavailable("a region or its leader changed"),
+            Failed::Refused(refused) => Status::failed_precondition(refused.to_string()),
+            Failed::Backup(error) => Status::failed_precondition(error.to_string()),
+            Failed::Broken(reason) => Status::data_loss(reason),
+        })
+    }
+
+    /// Drops expired moments, whose coordinators have presumably crashed.
+    pub(crate) fn expire_moments(&self) {
+        let now = self.shared.platform.now();
+        self.shared
+            .moments
+            .all
+            .lock()
+            .retain(|_, moment| now < moment.ends);
+    }
+
+    /// Returns a moment's snapshot and the regions that this store led in it.
+    pub(crate) fn captured(&self, id: u64) -> Option<(Snapshot, Vec<Region>)> {
+        let sources = self.with_moment(id, |moment| moment.sources.clone()).ok()?;
+        let any = sources
+            .values()
+            .next()
+            .map(|source| source.snapshot.clone());
+        let snapshot = any.unwrap_or_else(|| self.shared.platform.lsm().snapshot());
+        Some((
+            snapshot,
+            sources.into_values().map(|source| source.region).collect(),
+        ))
+    }
+
+    pub(crate) fn is_paused(&self, operation: &Operation) -> bool {
+        let moments = &self.shared.moments;
+        if !moments.may_pause.load(Ordering::SeqCst) {
+            return false;
+        }
+        let (all, now) = (moments.all.lock(), self.shared.platform.now());
+        let mut pauses = all
+            .values()
+            .filter(|it| it.paused_at.is_some_and(|at| now < at + PAUSE_MAX))
+            .peekable();
+        moments
+            .may_pause
+            .store(pauses.peek().is_some(), Ordering::SeqCst);
+        pauses.any(|it| it.pauses_transactions || !matches!(operation, Operation::Percolator(_)))
+    }
+
+    pub(crate) async fn await_pause(&self, operation: &Operation) {
+        while self.is_paused(operation) {
+            self.shared.platform.sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Returns a region's snapshot in a moment, including the pending writes of committed
+    /// transactions on raw keys.
+    pub(super) async fn captured_source(
+        &self,
+        id: u64,
+        region: GroupId,
+        committed: Vec<RawTransaction>,
+    ) -> Result<Source, Failed> {
+        let mut source = self
+            .with_moment(id, |moment| moment.sources.get(&region).cloned())?
+            .ok_or_else(gone)?;
+        let complete = move || {
+            for (key, Lock { owner, intent, .. }) in source.records(Kind::RawLock, Lock::decode)? {
+                source.stamp = None;
+                let is_committed = committed.contains(&RawTransaction {
+                    primary: owner.primary,
+                    serial: owner.serial.0,
+                });
+                let stored = match intent {
+                    Intent::Put(stored) if is_committed => Some(stored),
+                    Intent::Delete if is_committed => None,
+                    _ => continue,
+                };
+                source.pending.insert(engine::raw(&key).into(), stored);
+            }
+            Ok(source)
+        };
+        self.on_pool(complete).await
+    }
+
+    async fn prepare(&self, id: u64, version: Timestamp) -> Result<(), Failed> {
+        let entries = self.shared.platform.directory().all();
+        let targets: Vec<Target> = entries
+            .iter()
+            .filter_map(|entry| self.target_if_led(entry))
+            .collect();
+        let prepare = |target: Target| async move {
+            let to = self.step_to(target);
+            if version != Timestamp::ZERO {
+                self.await_commits(&to, version, &Wanted::Range(KeyRange::ALL))
+                    .await?;
+            }
+            let stamp = self.stamp(&to)?;
+            self.confirm(&to).await.map(|_| (target, stamp))
+        };
+        let led = stream::iter(targets)
+            .map(prepare)
+            .buffered(REGIONS_AT_ONCE)
+            .try_collect()
+            .await?;
+        let mut all = self.shared.moments.all.lock();
+        if all.len() >= MOMENTS_MAX {
+            return Err(busy("too many backups and clones are in progress"));
+        }
+        let pauses_transactions = version == Timestamp::ZERO;
+        all.insert(
+            id,
+            Moment {
+                ends: self.deadline(LIFE),
+                pauses_transactions,
+                led,
+                ..Moment::default()
+            },
+        );
+        Ok(())
+    }
+
+    async fn capture(&self, id: u64, version: Timestamp) -> Result<MomentResponse, Failed> {
+        let snapshot = &self.shared.platform.lsm().snapshot();
+        let (paused_at, led) = self.with_moment(id, |moment| {
+            (moment.paused_at.take(), std::mem::take(&mut moment.led))
+        })?;
+        let pause = paused_at
+            .map(|at| self.shared.platform.now().saturating_sub(at))
+            .filter(|it| *it < PAUSE_MAX);
+        let pause = pause.ok_or_else(|| busy("the stores could not all be paused within 80 ms"))?;
+        let confirm = |(target, before): (Target, Stamp)| async move {
+            let to = self.step_to(target);
+            let (region, after) = (self.confirm(&to).await?, self.stamp(&to)?);
+            let stamp = (after == before).then_some(before);
+            let source = Source {
+                snapshot: snapshot.clone(),
+                region,
+                stamp,
+                pending: BTreeMap::new(),
+            };
+            match version {
+                _ if after.term != before.term => Err(RegionError::StaleCommand.into()),
+                Timestamp::ZERO => Ok(source),
+                version => self.settle(&to, source, version).await,
+            }
+        };
+        let sources: Vec<Source> = stream::iter(led)
+            .map(confirm)
+            .buffered(REGIONS_AT_ONCE)
+            .try_collect()
+            .await?;
+        self.with_moment(id, |moment| {
+            moment.sources = sources
+                .iter()
+                .map(|it| (it.region.id, it.clone()))
+                .collect()
+        })?;
+        self.on_pool(move || describe(&sources, pause)).await
+    }
+
+    /// Confirms that this store leads the region and has applied all committed entries.
+    async fn confirm(&self, to: &Destination) -> Result<Region, Failed> {
+        let region = |view: &View<'_>| Ok(view.region.clone());
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |_| Ok(()),
+            region,
+            |_, _| {},
+        )
+        .await
+    }
+
+    fn step_to(&self, target: Target) -> Destination {
+        Destination {
+            target,
+            space: Space::Plain,
+            deadline: self.deadline(STEP_TIME_MAX),
+        }
+    }
+
+    fn with_moment<T>(&self, id: u64, change: impl FnOnce(&mut Moment) -> T) -> Result<T, Failed> {
+        let mut all = self.shared.moments.all.lock();
+        let moment = all.get_mut(&id).ok_or_else(gone)?;
+        moment.ends = self.deadline(LIFE);
+        Ok(change(moment))
+    }
+}
+
+fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Failed> {
+    let mut response = MomentResponse {
+        pause_us: pause.as_micros() as u64,
+        ..MomentResponse::default()
+    };
+    for source in sources {
+        response
+            .regions
+            .extend(region_to_proto(&source.region, Asker::Stored));
+        let records = source
+            .records(Kind::RawRecord, Record::decode)?
+            .into_iter()
+            .filter(|(_, it)| it.is_committed);
+        response
+            .committed
+            .extend(records.map(|(primary, it)| RawTransaction {
+                primary,
+                serial: it.serial.0,
+            }));
+    }
+    Ok(response)
+}
+
+fn busy(reason: &'static str) -> Failed {
+    RegionError::Busy {
+        reason,
+        wait: PAUSE_MAX,
+    }
+    .into()
+}
+
+fn gone() -> Failed {
+    tinykv_backup::Error::Refused(
+        "the store has lost its snapshot, possibly in a restart: try again".to_owned(),
+    )
+    .into()
+}

@@ -1,0 +1,235 @@
+//! Restores the pairs of a backup file into a region, or compares them with it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_backup::{add, contains, file};
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::space::{self, Space};
+use tinykv_proto::backup::{Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
+use tinykv_transaction::command::Action;
+
+use super::batches::Batches;
+use crate::mvcc::commands::{KEYS_MAX, check_keys};
+use crate::raw::time_unknown;
+use crate::serve::call::{Call, Destination};
+use crate::serve::routing::RegionError;
+use crate::serve::{Calls, Failed};
+
+/// Timeout for one read or write.
+pub(super) const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time after which a call returns, so that its caller sees progress.
+const CALL_TIME: Duration = Duration::from_secs(20);
+
+/// The treatment of a key that already has a value when the restore reaches it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Existing {
+    Replaced,
+    Kept,
+}
+
+/// The progress of a call, kept even if the call fails.
+#[derive(Default)]
+struct Progress {
+    /// The totals for the pairs before `resume_key`.
+    tally: Tally,
+    resume_key: Bytes,
+}
+
+impl Progress {
+    fn pass(&mut self, pairs: &[Pair], tally: &Tally) {
+        add(&mut self.tally, tally);
+        self.resume_key = [&pairs[pairs.len() - 1].key[..], &[0]].concat().into();
+    }
+}
+
+impl Call for RestoreFileRequest {
+    const IS_TIMED: bool = false;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<RestoreFileResponse, Failed> {
+        let mut progress = Progress::default();
+        match Box::pin(calls.restore(Arc::new(self), deadline, &mut progress)).await {
+            // Report the progress instead. The caller gets the error again when it resumes.
+            Err(Failed::Region(_)) if progress.tally.keys > 0 => {}
+            outcome => outcome?,
+        }
+        Ok(RestoreFileResponse {
+            resume_key: progress.resume_key,
+            tally: Some(progress.tally),
+            ..RestoreFileResponse::default()
+        })
+    }
+}
+
+impl Calls {
+    async fn restore(
+        &self,
+        request: Arc<RestoreFileRequest>,
+        deadline: Duration,
+        progress: &mut Progress,
+    ) -> Result<(), Failed> {
+        let mut to = Destination::new(request.context.as_ref(), "", deadline)?;
+        let state = self
+            .check_here(&to.target)?
+            .view()
+            .state
+            .clone()
+            .ok_or(RegionError::StaleCommand)?;
+        let (place, described) = (
+            self.shared.platform.backup_place(&request.url)?,
+            request.file.clone().unwrap_or_default(),
+        );
+        let family = described.family();
+
+        to.space = match family {
+            Family::Transactional => self.check_cluster_version().map(|()| Space::Plain)?,
+            _ if self.time() == PlacementTime(0) => return Err(time_unknown()),
+            Family::Raw => Space::Plain,
+            Family::KeyspaceRaw => Space::Keyspace,
+        };
+        let contents = place.read_file(&described).await?;
+        let same = described.clone();
+        let blocks = self.on_pool(move || Ok(file::blocks(&same, contents)));
+        let Some(blocks) = blocks.await? else {
+            return Err(place.mark_damaged(&described).await.into());
+        };
+        let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
+        let memtable_bytes = self.shared.platform.lsm().options().memtable_bytes_max;
+        let mut batches = Batches::new(Arc::clone(&request), blocks, memtable_bytes);
+        loop {
+            let batch;
+            (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
+            let mut batch = batch.ok_or_else(|| place.damaged(&described))?;
+            progress.resume_key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
+            let inside = batch.partition_point(|pair| contains(&bounds, family, &pair.key));
+            if inside == 0 || progress.tally.keys > 0 && self.shared.platform.now() > until {
+                return Ok(());
+            }
+            let outside = batch.drain(inside..).next();
+            check(family, to.space, &batch)?;
+            match request.writes {
+                true => {
+                    let existing = match request.keeps_values {
+                        true => Existing::Kept,
+                        false => Existing::Replaced,
+                    };
+                    self.write_batch(&to, family, existing, batch.into(), progress)
+                        .await?
+                }
+                false => {
+                    for part in batch.chunks(KEYS_MAX) {
+                        progress.pass(
+                            part,
+                            &self
+                                .compare_pairs(&self.briefly(&to), family, part.into())
+                                .await?,
+                        );
+                    }
+                }
+            }
+            if let Some(outside) = outside {
+                progress.resume_key = outside.key;
+                return Ok(());
+            }
+        }
+    }
+
+    async fn write_batch(
+        &self,
+        to: &Destination,
+        family: Family,
+        existing: Existing,
+        batch: Arc<[Pair]>,
+        progress: &mut Progress,
+    ) -> Result<(), Failed> {
+        let (brief, now) = (self.briefly(to), self.time());
+        if self
+            .until_admitted(&brief, || {
+                self.ingest_pairs(&brief, family, existing, Arc::clone(&batch))
+            })
+            .await?
+        {
+            progress.pass(&batch, &count(&batch, now));
+            return Ok(());
+        }
+        for part in batch.chunks(KEYS_MAX) {
+            let (to, now) = (self.briefly(to), self.time());
+            let mut tally = count(part, now);
+            match (existing, family) {
+                (Existing::Kept, _) => {
+                    let add = || self.add_pairs(&to, family, part);
+                    tally.different = self.until_admitted(&to, add).await?;
+                }
+                (_, Family::Transactional) => {
+                    let commit = || self.commit_pairs(&to, part, Action::Put);
+                    self.until_admitted(&to, commit).await?;
+                }
+                _ => {
+                    self.until_admitted(&to, || self.put_pairs(&to, part))
+                        .await?
+                }
+            }
+            progress.pass(part, &tally);
+        }
+        Ok(())
+    }
+
+    fn briefly(&self, to: &Destination) -> Destination {
+        Destination {
+            deadline: to.deadline.min(self.deadline(BATCH_TIME_MAX)),
+            ..*to
+        }
+    }
+
+    /// Retries a write while the store is busy, so that the caller need not have the file
+    /// downloaded again.
+    async fn until_admitted<T, F: Future<Output = Result<T, Failed>>>(
+        &self,
+        to: &Destination,
+        write: impl Fn() -> F,
+    ) -> Result<T, Failed> {
+        loop {
+            let wait = match write().await {
+                Err(Failed::Region(RegionError::Busy { wait, .. }))
+                    if self.deadline(wait) < to.deadline =>
+                {
+                    wait
+                }
+                written => return written,
+            };
+            self.shared.platform.sleep(wait).await;
+        }
+    }
+}
+
+fn check(family: Family, space: Space, pairs: &[Pair]) -> Result<(), Refused> {
+    pairs.iter().try_for_each(|pair| {
+        limits::check_value(&pair.value)?;
+        match family {
+            Family::Transactional => check_keys(space, [&pair.key]),
+            _ => space.check_key(&pair.key),
+        }
+    })
+}
+
+pub(super) fn count(pairs: &[Pair], now: PlacementTime) -> Tally {
+    Tally {
+        keys: pairs.len() as u64,
+        bytes: pairs
+            .iter()
+            .map(|pair| (pair.key.len() + pair.value.len()) as u64)
+            .sum(),
+        expired: pairs.iter().filter(|pair| is_expired(pair, now)).count() as u64,
+        ..Tally::default()
+    }
+}
+
+pub(super) fn is_expired(pair: &Pair, now: PlacementTime) -> bool {
+    (1..=now.0).contains(&pair.expires_at_ms)
+}

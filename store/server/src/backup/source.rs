@@ -1,0 +1,218 @@
+//! The region snapshot that a backup reads, with the outcomes of the transactions that hold locks
+//! in it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::value::{PlacementTime, ValueError};
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{OriginId, Snapshot};
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::space::{self, Space};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::backup::Stamp;
+use tinykv_proto::kvrpcpb as pb;
+use tinykv_replica::{Region, read_pairs};
+use tinykv_transaction::record::{Lock, Newest, Version};
+use tinykv_transaction::{Reader, Seen, Timestamp};
+
+use crate::context::platform::{RegionAnswer, RegionCall};
+use crate::mvcc::commits::Wanted;
+use crate::serve::call::Destination;
+use crate::serve::read::First;
+use crate::serve::routing::RegionError;
+use crate::serve::{Calls, Failed};
+
+const LOCK_WAIT: Duration = Duration::from_millis(20);
+
+pub(super) const LOCKED: RegionError = RegionError::Busy {
+    reason: "a transaction has locked a key; see `tinykv-ctl txn locks`",
+    wait: LOCK_WAIT,
+};
+
+/// A region's snapshot, prepared for a backup.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub(super) snapshot: Snapshot,
+    pub(super) region: Region,
+    /// The term and applied index of the snapshot, if they are known and fully determine its
+    /// contents.
+    pub(super) stamp: Option<Stamp>,
+    /// The records that committed transactions have yet to write, by engine key. `None` is a
+    /// pending removal.
+    pub(super) pending: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl Source {
+    pub(super) fn view(&self) -> View<'_> {
+        View {
+            snapshot: &self.snapshot,
+            region: &self.region,
+            now: PlacementTime(0),
+            depth: Depth::Disk,
+            may_have_locks: false,
+        }
+    }
+
+    /// Returns all records of one kind, with their user keys.
+    pub(super) fn records<T, E: Into<ValueError>>(
+        &self,
+        kind: Kind,
+        decode: fn(&Bytes) -> Result<T, E>,
+    ) -> Result<Vec<(Bytes, T)>, Unanswered> {
+        let Some(range) = engine::region_range(kind, &space::bounds(&self.region)) else {
+            return Ok(Vec::new());
+        };
+        let pairs = read_pairs(&self.snapshot, &space::key_range(range))?.into_iter();
+        pairs
+            .map(|(key, record)| Ok((key.slice(1..), decode(&record).map_err(Into::into)?)))
+            .collect()
+    }
+}
+
+impl Calls {
+    /// Takes a new snapshot in which no raw key is locked.
+    pub(super) async fn source(
+        &self,
+        to: &Destination,
+        version: Timestamp,
+    ) -> Result<Source, Failed> {
+        self.await_commits(to, version, &Wanted::Range(KeyRange::ALL))
+            .await?;
+        let before = self.stamp(to)?;
+        let take = |view: &View<'_>| {
+            if let Some(range) = Space::Plain.clamp(view.region, &[], &[]) {
+                view.check_unlocked(&range)?;
+            }
+            Ok((view.snapshot.clone(), view.region.clone()))
+        };
+        let (snapshot, region) = self
+            .read(
+                &to.target,
+                to.deadline,
+                First::Disk,
+                |_| Ok(()),
+                take,
+                |_, _| {},
+            )
+            .await?;
+        let stamp = (self.stamp(to)? == before).then_some(before);
+        self.settle(
+            to,
+            Source {
+                snapshot,
+                region,
+                stamp,
+                pending: BTreeMap::new(),
+            },
+            version,
+        )
+        .await
+    }
+
+    pub(super) fn stamp(&self, to: &Destination) -> Result<Stamp, RegionError> {
+        let region_id = to.target.region.0;
+        Ok(Stamp {
+            region_id,
+            term: self.check_here(&to.target)?.view().term.0,
+            applied_index: self.shared.platform.lsm().applied(OriginId(region_id)),
+        })
+    }
+
+    /// Adds the pending writes of locks whose transactions committed at or before `version`.
+    pub(super) async fn settle(
+        &self,
+        to: &Destination,
+        mut source: Source,
+        version: Timestamp,
+    ) -> Result<Source, Failed> {
+        let same = source.clone();
+        let locks = self.on_pool(move || {
+            same.view().check_version(version)?;
+            Ok(same.records(Kind::Lock, Lock::decode)?)
+        });
+        let (reader, mut commits) = (
+            Reader {
+                version,
+                ..Reader::default()
+            },
+            BTreeMap::new(),
+        );
+        for (key, lock) in locks.await? {
+            source.stamp = None;
+            let (Seen::Locked(_), Some(change)) = (
+                reader.see(&key, Some(&lock), &Newest::default()),
+                lock.intent.change(),
+            ) else {
+                continue;
+            };
+            let commit = match commits.get(&lock.start) {
+                Some(commit) => *commit,
+                None => self.commit_of(to, &lock, version).await?,
+            };
+            commits.insert(lock.start, commit);
+            if let Some(commit) =
+                commit.filter(|it| *it <= version && !planted(Mutant::BackupOverlooksLock))
+            {
+                tinykv_machine::probe::hit("backup_read_through_a_lock");
+                let version = Some(Version {
+                    commit,
+                    start: lock.start,
+                    change: change.clone(),
+                });
+                source.pending.insert(
+                    engine::newest(&key).into(),
+                    Some(
+                        Newest {
+                            version,
+                            ..Newest::default()
+                        }
+                        .encode(),
+                    ),
+                );
+            }
+        }
+        Ok(source)
+    }
+
+    /// Returns the commit timestamp of a lock's transaction. Returns `None` if it was rolled back,
+    /// or if `version` is non-zero and the transaction can only commit after it.
+    pub(super) async fn commit_of(
+        &self,
+        to: &Destination,
+        lock: &Lock,
+        version: Timestamp,
+    ) -> Result<Option<Timestamp>, Failed> {
+        let platform = &self.shared.platform;
+        while platform.now() < to.deadline {
+            let now = self.draw(to).await?;
+            let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
+                primary_key: lock.primary.clone(),
+                lock_ts: lock.start.0,
+                caller_start_ts: version.0,
+                current_ts: now.0,
+                rollback_if_not_exist: lock.is_expired(now),
+                ..pb::CheckTxnStatusRequest::default()
+            });
+            let Some(RegionAnswer::CheckTxnStatus(status)) = platform
+                .call_leader(lock.primary.clone(), call, to.deadline)
+                .await
+            else {
+                break;
+            };
+            // The transaction may have committed. A retry with a newer snapshot will show it.
+            if status.forgotten {
+                break;
+            }
+            let is_later =
+                version != Timestamp::ZERO && status.action() == pb::Action::MinCommitTsPushed;
+            if status.error.is_none() && (status.lock_ttl == 0 || is_later) {
+                return Ok((status.commit_version > 0).then_some(Timestamp(status.commit_version)));
+            }
+            platform.sleep(LOCK_WAIT).await;
+        }
+        Err(LOCKED.into())
+    }
+}

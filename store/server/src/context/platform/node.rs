@@ -1,0 +1,242 @@
+//! The platform of a real process: a node, the operating system and gRPC.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use tinykv_backup::Place;
+use tinykv_client::LeaderCalls;
+use tinykv_command::Reply;
+use tinykv_env::Env;
+use tinykv_lsm::Lsm;
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::{NodeHandle, Target};
+use tinykv_node::metrics::slowness::Latencies;
+use tinykv_node::pool::PoolClosed;
+use tinykv_node::regions::directory::Directory;
+use tinykv_node::transport::Unreachable;
+use tinykv_process::spawn::Tasks;
+use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::{metapb, pdpb, placement};
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{AdminAction, Command, GroupStatus, Outcome, Presence, RegionEpoch, StoreId};
+use tinykv_transaction::Timestamp;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
+use crate::context::placement::Placement;
+
+/// The platform implementation of a real store process.
+pub(crate) struct NodePlatform {
+    pub(crate) node: NodeHandle<StoreMachine>,
+    pub(crate) env: Arc<dyn Env>,
+    pub(crate) placement: Arc<Placement>,
+    /// Sends requests to region leaders on any store.
+    pub(crate) leaders: Arc<LeaderCalls>,
+    /// Runs the tasks of the store.
+    pub(crate) tasks: Tasks,
+}
+
+impl Platform for NodePlatform {
+    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error> {
+        Place::open(url)
+    }
+
+    fn processors(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    fn env(&self) -> &dyn Env {
+        self.env.as_ref()
+    }
+
+    fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()> {
+        Box::pin(async move { tokio::time::sleep(time).await })
+    }
+
+    fn spawn(&self, name: &'static str, task: PlatformFuture<'static, ()>) {
+        self.tasks.spawn(name, task);
+    }
+
+    fn run_blocking(
+        &self,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> PlatformFuture<'_, Result<(), PoolClosed>> {
+        Box::pin(self.node.pool().run(work))
+    }
+
+    fn directory(&self) -> &Directory {
+        self.node.directory()
+    }
+
+    fn lsm(&self) -> &Lsm {
+        self.node.lsm()
+    }
+
+    fn statuses_of<'a>(
+        &'a self,
+        groups: &'a [GroupId],
+    ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>> {
+        Box::pin(self.node.statuses_of(groups))
+    }
+
+    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Reply>> {
+        Box::pin(self.node.propose(target, command))
+    }
+
+    fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>> {
+        Box::pin(self.node.read(target, Some(epoch)))
+    }
+
+    fn admin(
+        &self,
+        group: GroupId,
+        action: AdminAction,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Outcome<Reply>> {
+        Box::pin(self.node.admin(group, action, deadline))
+    }
+
+    fn destroy(&self, group: GroupId, peer: PeerId) {
+        self.node.destroy(group, peer);
+    }
+
+    fn tombstones(
+        &self,
+        above: GroupId,
+        count_max: usize,
+    ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>> {
+        Box::pin(self.node.tombstones(above, count_max))
+    }
+
+    fn forget_tombstone(&self, group: GroupId, peer: PeerId) {
+        self.node.forget_tombstone(group, peer);
+    }
+
+    fn presence(&self) -> PlatformFuture<'_, Option<Presence>> {
+        Box::pin(self.node.presence())
+    }
+
+    fn latencies(&self) -> &Latencies {
+        self.node.latencies()
+    }
+
+    fn new_peers_from(&self, first: PeerId) {
+        self.node.new_peers_from(first);
+    }
+
+    fn unreachable(&self) -> Vec<Unreachable> {
+        self.node.unreachable()
+    }
+
+    fn is_connected(&self, store: StoreId) -> bool {
+        self.node.is_connected(store)
+    }
+
+    fn disk_is_low(&self) -> bool {
+        self.node.disk_is_low()
+    }
+
+    fn shortage_lasts(&self) -> bool {
+        self.node.shortage_lasts()
+    }
+
+    fn stalled_for(&self) -> Option<Duration> {
+        self.node.stalled_for()
+    }
+
+    fn is_out_of_space(&self) -> bool {
+        self.node.is_out_of_space()
+    }
+
+    fn maintenance_failure(&self) -> Option<String> {
+        self.node.maintenance_failure()
+    }
+
+    fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
+        Box::pin(self.placement.put_store(store))
+    }
+
+    fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>> {
+        Box::pin(self.placement.allocate(count))
+    }
+
+    fn timestamp(&self) -> Called<'_, Timestamp> {
+        Box::pin(self.placement.timestamp())
+    }
+
+    fn store_heartbeat(
+        &self,
+        heartbeat: pdpb::StoreHeartbeatRequest,
+    ) -> Called<'_, pdpb::StoreHeartbeatResponse> {
+        Box::pin(self.placement.store_heartbeat(heartbeat))
+    }
+
+    fn report_lock_waits(
+        &self,
+        report: placement::ReportLockWaitsRequest,
+    ) -> Called<'_, Vec<placement::Deadlock>> {
+        Box::pin(self.placement.report_lock_waits(report))
+    }
+
+    fn region_heartbeats(
+        &self,
+        heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
+    ) -> Called<'_, Orders> {
+        let placement = Arc::clone(&self.placement);
+        let heartbeats = ReceiverStream::new(heartbeats).map(move |mut heartbeat| {
+            heartbeat.header = Some(placement.header());
+            heartbeat
+        });
+        Box::pin(async move { Ok(self.placement.region_heartbeats(heartbeats).await?.boxed()) })
+    }
+
+    fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>> {
+        Box::pin(self.placement.region(region.0))
+    }
+
+    fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>> {
+        Box::pin(self.placement.region_at(key))
+    }
+
+    fn ask_batch_split<'a>(
+        &'a self,
+        region: metapb::Region,
+        keys: &'a [Bytes],
+        reason: pdpb::SplitReason,
+    ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
+        Box::pin(self.placement.ask_batch_split(region, keys, reason))
+    }
+
+    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()> {
+        Box::pin(self.placement.report_batch_split(regions))
+    }
+
+    fn call_leader(
+        &self,
+        key: Bytes,
+        call: RegionCall,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RegionAnswer>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        Box::pin(self.leaders.call(key, call, patience))
+    }
+
+    fn call_raw_leader(
+        &self,
+        key: Bytes,
+        request: RawLockingRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawLockingResponse>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        Box::pin(self.leaders.call_raw(key, request, patience))
+    }
+
+    fn forget_leader(&self) {
+        self.placement.forget_leader();
+    }
+}

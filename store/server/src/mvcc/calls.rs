@@ -1,0 +1,498 @@
+//! The handlers of TiKV's transactional calls.
+//!
+//! A request that uses an unsupported feature is refused as a whole.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::raw::read::Order;
+use tinykv_proto::kvrpcpb as pb;
+use tinykv_transaction::answer::{Answer, Refusal, RolledBack, Secondaries, Status};
+use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutation, Prewrite};
+use tinykv_transaction::record::Lock;
+use tinykv_transaction::{Command, Reader, Timestamp};
+
+use super::commits::Wanted;
+use super::errors::{error, lock_info, locked};
+use crate::context::platform::{RegionAnswer, RegionCall};
+use crate::serve::call::{Call, Destination};
+use crate::serve::{Calls, Failed};
+
+impl Call for pb::GetRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(self, calls: &Calls, deadline: Duration) -> Result<pb::GetResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let reader = reader(self.context.as_ref(), self.version, true)?;
+        let mut response = pb::GetResponse::default();
+        match calls.see(&to, reader, self.key.clone()).await? {
+            Shown::Value(value, commit) => {
+                response.value = value;
+                response.commit_ts = commit.filter(|_| self.need_commit_ts).unwrap_or_default().0;
+            }
+            Shown::Nothing => response.not_found = true,
+            Shown::Locked(lock) => response.error = Some(locked(&self.key, &lock)),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::BatchGetRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::BatchGetResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let reader = reader(self.context.as_ref(), self.version, false)?;
+        let shown = calls.see_all(&to, reader, self.keys).await?;
+        Ok(pb::BatchGetResponse {
+            pairs: pairs(shown, false),
+            ..pb::BatchGetResponse::default()
+        })
+    }
+}
+
+impl Call for pb::ScanRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::ScanResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let reader = reader(self.context.as_ref(), self.version, false)?;
+        if self.sample_step != 0 {
+            return Err(Refused::NotServed("scans that leave out keys").into());
+        }
+        let (lower, upper, order) = match self.reverse {
+            false => (self.start_key, self.end_key, Order::Forward),
+            true => (self.end_key, self.start_key, Order::Reverse),
+        };
+        let range = KeyRange { lower, upper };
+        let keys_max = limits::scan_keys_max(self.limit);
+        let shown = calls.see_range(&to, reader, range, order, keys_max).await?;
+        limits::check_scan(self.limit, shown.len())?;
+        Ok(pb::ScanResponse {
+            pairs: pairs(shown, self.key_only),
+            ..pb::ScanResponse::default()
+        })
+    }
+}
+
+impl Call for pb::PrewriteRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::PrewriteResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let prewrite = prewrite(self)?;
+        let (start, primary) = (prewrite.start, prewrite.primary.clone());
+        let (is_one_phase, is_async) = (prewrite.is_one_phase, prewrite.is_async);
+        let is_pessimistic = prewrite.for_update != Timestamp::ZERO;
+        let mut response = pb::PrewriteResponse::default();
+        match calls.prewrite(&to, prewrite).await? {
+            // Return only the timestamp that was requested: clients fail on an unexpected one, or
+            // on two.
+            Ok(Answer::Committed(commit)) if is_one_phase => response.one_pc_commit_ts = commit.0,
+            Ok(Answer::Committed(commit)) if is_async => response.min_commit_ts = commit.0,
+            Ok(Answer::Prewritten { min_commit }) if is_async => {
+                response.min_commit_ts = min_commit.0;
+            }
+            Ok(_) => {}
+            Err(refusals) => {
+                let errors = refusals
+                    .iter()
+                    .map(|refusal| error(refusal, start, &primary));
+                response.errors = errors.collect();
+                if is_pessimistic {
+                    // A pessimistic transaction has already waited for its locks, so any remaining
+                    // lock should be resolved regardless of its age.
+                    let locks = response
+                        .errors
+                        .iter_mut()
+                        .filter_map(|it| it.locked.as_mut());
+                    locks.for_each(|lock| lock.lock_ttl = 0);
+                }
+            }
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::CommitRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::CommitResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.start_version);
+        let command = Command::Commit {
+            start,
+            commit: Timestamp(self.commit_version),
+            keys: self.keys,
+        };
+        let mut response = pb::CommitResponse::default();
+        match calls.percolate(&to, command).await? {
+            Ok(Answer::Committed(commit)) => response.commit_version = commit.0,
+            Ok(other) => unreachable!("a commit is answered by its timestamp, not by {other:?}"),
+            Err(refusals) => response.error = first(&refusals, start),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::BatchRollbackRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::BatchRollbackResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.start_version);
+        let roll_back = |keys| Command::RollBack { start, keys };
+        let refused = calls.percolate_in_parts(&to, &self.keys, roll_back).await?;
+        Ok(pb::BatchRollbackResponse {
+            error: refused.map(|refusal| error(&refusal, start, &Bytes::new())),
+            ..pb::BatchRollbackResponse::default()
+        })
+    }
+}
+
+impl Call for pb::TxnHeartBeatRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::TxnHeartBeatResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.start_version);
+        let command = Command::Heartbeat {
+            start,
+            primary: self.primary_lock,
+            ttl_ms: self.advise_lock_ttl,
+        };
+        let mut response = pb::TxnHeartBeatResponse::default();
+        match calls.percolate(&to, command).await? {
+            Ok(Answer::Lives(ttl_ms)) => response.lock_ttl = ttl_ms,
+            Ok(other) => unreachable!("a heartbeat is answered by a life, not by {other:?}"),
+            Err(refusals) => response.error = first(&refusals, start),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::CheckTxnStatusRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::CheckTxnStatusResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.lock_ts);
+        let check = CheckStatus {
+            start,
+            primary: self.primary_key.clone(),
+            caller: Timestamp(self.caller_start_ts),
+            now: Timestamp(self.current_ts),
+            rolls_back_missing: self.rollback_if_not_exist,
+            is_forced_sync: self.force_sync_commit,
+            is_about_pessimistic: self.resolving_pessimistic_lock,
+            verifies_primary: self.verify_is_primary,
+        };
+        let mut response = pb::CheckTxnStatusResponse::default();
+        match calls.check_status(&to, check).await? {
+            Err(refusals) => response.error = first(&refusals, start),
+            Ok(Answer::Status(status)) => tell(status, &self.primary_key, &mut response),
+            Ok(other) => unreachable!("a question is answered by a status, not by {other:?}"),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::CleanupRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::CleanupResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.start_version);
+        let check = CheckStatus {
+            start,
+            primary: self.key.clone(),
+            now: match self.current_ts {
+                0 => Timestamp::MAX,
+                now => Timestamp(now),
+            },
+            rolls_back_missing: true,
+            ..CheckStatus::default()
+        };
+        let mut response = pb::CleanupResponse::default();
+        match calls.check_status(&to, check).await? {
+            Err(refusals) => response.error = first(&refusals, start),
+            Ok(Answer::Status(Status::Committed(commit))) => response.commit_version = commit.0,
+            Ok(Answer::Status(Status::Open { lock, .. })) => {
+                response.error = Some(locked(&self.key, &lock));
+            }
+            Ok(_) => {}
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::ScanLockRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::ScanLockResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let range = KeyRange {
+            lower: self.start_key,
+            upper: self.end_key,
+        };
+        let locks_max = match self.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        };
+        let version = Timestamp(self.max_version);
+        // Wait for open commits, so that a response without older locks is reliable.
+        let wanted = Wanted::Range(range.clone());
+        calls.await_commits(&to, version, &wanted).await?;
+        let began = move |lock: &Lock| lock.start <= version;
+        let (locks, resume_key) = calls.locks(&to, range, locks_max, began).await?;
+        let infos = locks.iter().map(|(key, lock)| lock_info(key, lock));
+        Ok(pb::ScanLockResponse {
+            locks: infos.collect(),
+            resume_key,
+            ..pb::ScanLockResponse::default()
+        })
+    }
+}
+
+impl Call for pb::DeleteRangeRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::DeleteRangeResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let mut response = pb::DeleteRangeResponse::default();
+        if !self.notify_only {
+            let range = KeyRange {
+                lower: self.start_key,
+                upper: self.end_key,
+            };
+            response.resume_key = calls.destroy(&to, range).await?;
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::UnsafeDestroyRangeRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::UnsafeDestroyRangeResponse, Failed> {
+        let platform = &calls.shared.platform;
+        let mut start_key = self.start_key;
+        loop {
+            let call = RegionCall::DeleteRange(pb::DeleteRangeRequest {
+                start_key: start_key.clone(),
+                end_key: self.end_key.clone(),
+                ..pb::DeleteRangeRequest::default()
+            });
+            let answer = platform
+                .call_leader(start_key.clone(), call, deadline)
+                .await;
+            let Some(RegionAnswer::DeleteRange(answer)) = answer else {
+                return Err(Refused::NotDestroyed(start_key).into());
+            };
+            if !answer.error.is_empty() || answer.resume_key.is_empty() {
+                return Ok(pb::UnsafeDestroyRangeResponse {
+                    region_error: None,
+                    error: answer.error,
+                });
+            }
+            start_key = answer.resume_key;
+        }
+    }
+}
+
+impl Call for pb::CheckSecondaryLocksRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::CheckSecondaryLocksResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let start = Timestamp(self.start_version);
+        let keys = self.keys;
+        let mut response = pb::CheckSecondaryLocksResponse::default();
+        let asked = Command::CheckSecondaries { start, keys };
+        match calls.ask(&to, asked).await? {
+            Ok(Answer::Secondaries(Secondaries::Locked(locks))) => {
+                let infos = locks.iter().map(|(key, lock)| lock_info(key, lock));
+                response.locks = infos.collect();
+            }
+            Ok(Answer::Secondaries(Secondaries::Committed(commit))) => {
+                response.commit_ts = commit.0
+            }
+            Ok(Answer::Secondaries(Secondaries::RolledBack)) => {}
+            Ok(other) => unreachable!("locks were asked for, not {other:?}"),
+            Err(refusals) => response.error = first(&refusals, start),
+        }
+        Ok(response)
+    }
+}
+
+fn reader(context: Option<&pb::Context>, version: u64, is_single: bool) -> Result<Reader, Refused> {
+    let timestamps = |starts: &[u64]| starts.iter().copied().map(Timestamp).collect();
+    let default = pb::Context::default();
+    let context = context.unwrap_or(&default);
+    if context.isolation_level != pb::IsolationLevel::Si as i32 {
+        return Err(Refused::NotServed(
+            "isolation levels other than snapshot isolation",
+        ));
+    }
+    Ok(Reader {
+        version: Timestamp(version),
+        resolved: timestamps(&context.resolved_locks),
+        committed: timestamps(&context.committed_locks),
+        is_single,
+    })
+}
+
+/// Converts a prewrite request into a command.
+fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
+    if request.mutations.len() > limits::LOCKS_MAX {
+        return Err(Refused::TooManyLocks(request.mutations.len()));
+    }
+    let checks_beliefs = request.assertion_level != pb::AssertionLevel::Off as i32;
+    let is_optimistic = request.for_update_ts == 0;
+    let checks = std::mem::take(&mut request.pessimistic_actions);
+    let mutation = |(index, it): (usize, pb::Mutation)| {
+        let check = checks.get(index).copied().unwrap_or_default();
+        let check = match pb::prewrite_request::PessimisticAction::try_from(check) {
+            _ if is_optimistic => Check::Conflicts,
+            Ok(pb::prewrite_request::PessimisticAction::DoPessimisticCheck) => Check::Locked,
+            Ok(pb::prewrite_request::PessimisticAction::DoConstraintCheck) => Check::Conflicts,
+            _ => Check::Nothing,
+        };
+        let assertion = match it.assertion() {
+            _ if !checks_beliefs => None,
+            pb::Assertion::None => None,
+            pb::Assertion::Exist => Some(Assertion::Exists),
+            pb::Assertion::NotExist => Some(Assertion::NotExists),
+        };
+        limits::check_value(&it.value)?;
+        let action = match pb::Op::try_from(it.op) {
+            Ok(pb::Op::Put) => Action::Put(it.value),
+            Ok(pb::Op::Insert) => Action::Insert(it.value),
+            Ok(pb::Op::Del) => Action::Delete,
+            Ok(pb::Op::Lock) => Action::Lock,
+            Ok(pb::Op::CheckNotExists) => Action::CheckNotExists,
+            _ => return Err(Refused::NotServed("such a mutation")),
+        };
+        Ok(Mutation {
+            key: it.key,
+            action,
+            check,
+            assertion,
+        })
+    };
+    let is_one_phase = request.try_one_pc && is_whole(&request);
+    let mutations = request.mutations.into_iter().enumerate().map(mutation);
+    Ok(Prewrite {
+        start: Timestamp(request.start_version),
+        is_one_phase,
+        is_async: request.use_async_commit,
+        secondaries: request.secondaries,
+        for_update: Timestamp(request.for_update_ts),
+        max_commit: Timestamp(request.max_commit_ts),
+        primary: request.primary_lock,
+        ttl_ms: request.lock_ttl,
+        size: request.txn_size,
+        min_commit: Timestamp(request.min_commit_ts),
+        mutations: mutations.collect::<Result<_, _>>()?,
+        ..Prewrite::default()
+    })
+}
+
+/// Returns whether the request contains all keys of the transaction, judging by its primary and
+/// secondaries. Some clients request a one-phase commit for every part, and also when they resend a
+/// request in two parts after a region split.
+fn is_whole(request: &pb::PrewriteRequest) -> bool {
+    if request.secondaries.is_empty() {
+        return request
+            .mutations
+            .iter()
+            .any(|it| it.key == request.primary_lock);
+    }
+    let keys: BTreeSet<&Bytes> = request.mutations.iter().map(|it| &it.key).collect();
+    let mut named = request.secondaries.iter().chain([&request.primary_lock]);
+    named.all(|key| keys.contains(key))
+}
+
+/// Fills in the response in one of the three forms that clients understand.
+fn tell(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatusResponse) {
+    let action = match status {
+        Status::Open { lock, is_pushed } => {
+            response.lock_ttl = lock.ttl_ms;
+            response.lock_info = Some(lock_info(primary, &lock));
+            match is_pushed {
+                true => pb::Action::MinCommitTsPushed,
+                false => pb::Action::NoAction,
+            }
+        }
+        Status::Committed(commit) => {
+            response.commit_version = commit.0;
+            pb::Action::NoAction
+        }
+        Status::RolledBack(how) => {
+            response.forgotten = how == RolledBack::Forgotten;
+            match how {
+                RolledBack::Earlier | RolledBack::Forgotten => pb::Action::NoAction,
+                RolledBack::Expired => pb::Action::TtlExpireRollback,
+                RolledBack::Unlocked => pb::Action::TtlExpirePessimisticRollback,
+                RolledBack::Missing => pb::Action::LockNotExistRollback,
+                RolledBack::NoTrace => pb::Action::LockNotExistDoNothing,
+            }
+        }
+    };
+    response.set_action(action);
+}
+
+fn pairs(shown: Vec<(Bytes, Shown)>, key_only: bool) -> Vec<pb::KvPair> {
+    let pair = |(key, shown): (Bytes, Shown)| match shown {
+        Shown::Nothing => None,
+        Shown::Locked(lock) => Some(pb::KvPair {
+            error: Some(locked(&key, &lock)),
+            key,
+            ..pb::KvPair::default()
+        }),
+        Shown::Value(value, _) => Some(pb::KvPair {
+            key,
+            value: if key_only { Bytes::new() } else { value },
+            error: None,
+        }),
+    };
+    shown.into_iter().filter_map(pair).collect()
+}
+
+fn first(refusals: &[Refusal], start: Timestamp) -> Option<pb::KeyError> {
+    let refusal = refusals.first()?;
+    Some(error(refusal, start, &Bytes::new()))
+}

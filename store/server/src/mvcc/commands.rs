@@ -1,0 +1,352 @@
+//! The per-region operations of cross-region Percolator transactions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Operation, Reply};
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::read::{Order, Unanswered, View};
+use tinykv_machine::space::{self, Space};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::regions::traffic::Traffic;
+use tinykv_replica::Region;
+use tinykv_transaction::answer::{Answer, Refusal};
+use tinykv_transaction::command::Prewrite;
+use tinykv_transaction::record::Lock;
+use tinykv_transaction::{Command, Reader};
+
+use super::commits::Wanted;
+use crate::serve::call::Destination;
+use crate::serve::read::First;
+use crate::serve::routing::RegionError;
+use crate::serve::write::Chooser;
+use crate::serve::{Calls, Failed, load};
+
+/// Maximum number of keys per log entry, for requests that may name any number. Each key is looked
+/// up when the entry is applied.
+pub(crate) const KEYS_MAX: usize = 1024;
+
+/// The outcome of a command, or the reasons it was rejected without effect.
+pub(crate) type Outcome = Result<Answer, Vec<Refusal>>;
+
+impl Calls {
+    /// Reads one key at the reader's timestamp.
+    pub(crate) async fn see(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        key: Bytes,
+    ) -> Result<Shown, Failed> {
+        let mut shown = self.see_all(to, reader, vec![key]).await?;
+        Ok(shown.pop().map_or(Shown::Nothing, |(_, shown)| shown))
+    }
+
+    /// Reads several keys at the reader's timestamp.
+    pub(crate) async fn see_all(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
+        check_keys(to.space, &keys)?;
+        let wanted = Wanted::Keys(keys.clone());
+        self.await_commits(to, reader.version, &wanted).await?;
+        let asked = keys.clone();
+        let read = move |view: &View<'_>| -> Result<Vec<_>, Unanswered> {
+            view.check_version(reader.version)?;
+            let mut bytes = 0;
+            let see = |key: &Bytes| {
+                let shown = view.see(&reader, key)?;
+                if let Shown::Value(value, _) = &shown {
+                    bytes += key.len() + value.len();
+                }
+                match bytes > limits::ANSWER_BYTES_MAX {
+                    true => Err(Unanswered::TooLong),
+                    false => Ok((key.clone(), shown)),
+                }
+            };
+            keys.iter().map(see).collect()
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &asked),
+            read,
+            |shown, traffic| count(traffic, asked.len(), shown),
+        )
+        .await
+    }
+
+    /// Reads the keys of a range at the reader's timestamp, clamped to the region.
+    pub(crate) async fn see_range(
+        &self,
+        to: &Destination,
+        reader: Reader,
+        range: KeyRange,
+        order: Order,
+        keys_max: usize,
+    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
+        let wanted = Wanted::Range(range.clone());
+        self.await_commits(to, reader.version, &wanted).await?;
+        let read = move |view: &View<'_>| {
+            view.check_version(reader.version)?;
+            view.see_range(&reader, &range, order, keys_max)
+        };
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |shown, traffic| count(traffic, 1, shown),
+        )
+        .await
+    }
+
+    /// Returns up to `locks_max` matching locks in a range, clamped to the region, and the key to
+    /// resume from.
+    pub(crate) async fn locks(
+        &self,
+        to: &Destination,
+        range: KeyRange,
+        locks_max: usize,
+        wanted: impl Fn(&Lock) -> bool + Clone + Send + 'static,
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Failed> {
+        let read = move |view: &View<'_>| view.locks(&range, locks_max, &wanted);
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Disk,
+            |_| Ok(()),
+            read,
+            |(locks, _), traffic| traffic.on_read(1, locks.len() as u64, 0),
+        )
+        .await
+    }
+
+    /// Returns the locks on the given keys.
+    pub(crate) async fn locks_on(
+        &self,
+        to: &Destination,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<(Bytes, Lock)>, Failed> {
+        let asked = keys.clone();
+        self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &asked),
+            move |view| {
+                let lock = |key: &Bytes| Some((key.clone(), view.lock(key).transpose()?));
+                let found = keys.iter().filter_map(lock);
+                found.map(|(key, lock)| Ok((key, lock?))).collect()
+            },
+            |locks: &Vec<_>, traffic| traffic.on_read(1, locks.len() as u64, 0),
+        )
+        .await
+    }
+
+    /// Removes the keys of a range, clamped to the region. Returns the key to resume from, which is
+    /// empty if the range is complete.
+    pub(crate) async fn destroy(&self, to: &Destination, range: KeyRange) -> Result<Bytes, Failed> {
+        self.check_cluster_version()?;
+        let operation = Operation::Destroy {
+            start: range.lower,
+            end: range.upper,
+        };
+        let operation = plan::within_limit(operation)?;
+        let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
+        match written.await? {
+            Reply::Destroyed(rest) => Ok(rest),
+            _ => unreachable!("a range that was removed is answered by where it goes on"),
+        }
+    }
+
+    /// Proposes a command and returns its outcome.
+    pub(crate) async fn percolate(
+        &self,
+        to: &Destination,
+        command: Command,
+    ) -> Result<Outcome, Failed> {
+        self.check_command(to, &command).await?;
+        let waits = &self.shared.lock_waits;
+        let may_release = !waits.is_empty() && command.may_release();
+        let keys = may_release.then(|| command.keys().cloned().collect::<Vec<_>>());
+        let commits = matches!(command, Command::Commit { .. });
+        let operation = plan::within_limit(Operation::Percolator(command))?;
+        let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
+        let outcome = match commits {
+            true => outcome(written.await)?,
+            false => outcome(ask_for_retry(written.await))?,
+        };
+        waits.on_released(keys.iter().flatten());
+        Ok(outcome)
+    }
+
+    /// Prewrites a transaction's keys. Chooses the commit timestamp if the client leaves that to
+    /// the store.
+    pub(crate) async fn prewrite(
+        &self,
+        to: &Destination,
+        prewrite: Prewrite,
+    ) -> Result<Outcome, Failed> {
+        if prewrite.tells_values() {
+            // A refusal reveals the keys' state to the client, so wait for open commits as a reader
+            // does.
+            let keys = prewrite.mutations.iter().map(|it| it.key.clone());
+            let keys = Wanted::Keys(keys.collect());
+            self.await_commits(to, prewrite.start, &keys).await?;
+        }
+        if !prewrite.is_async && !prewrite.is_one_phase {
+            return self.percolate(to, Command::Prewrite(prewrite)).await;
+        }
+        let command = Command::Prewrite(prewrite);
+        self.check_command(to, &command).await?;
+        let operation = plan::within_limit(Operation::Percolator(command))?;
+        let term = self.cover_earlier_leaders(to).await?;
+        let written = self.write_commit(
+            &to.target,
+            operation,
+            to.deadline,
+            Chooser {
+                term,
+                entered: None,
+            },
+        );
+        match planted(Mutant::CommitDoubtHidden) {
+            false => outcome(written.await),
+            true => outcome(ask_for_retry(written.await)),
+        }
+    }
+
+    /// Executes a command that often changes nothing. In that case it is answered from a read,
+    /// without a proposal.
+    pub(crate) async fn ask(&self, to: &Destination, command: Command) -> Result<Outcome, Failed> {
+        self.check_command(to, &command).await?;
+        let keys: Vec<Bytes> = command.keys().cloned().collect();
+        let asked = Arc::new(command.clone());
+        let outcome = self.read(
+            &to.target,
+            to.deadline,
+            First::Memory,
+            |region| inside_region(region, &keys),
+            move |view| view.outcome(&asked),
+            |_, traffic| traffic.on_read(1, 1, 0),
+        );
+        match outcome.await? {
+            Some(outcome) => Ok(outcome),
+            None => self.percolate(to, command).await,
+        }
+    }
+
+    /// Applies a command that treats each key independently, split over several log entries.
+    /// Returns the first refusal.
+    pub(crate) async fn percolate_in_parts(
+        &self,
+        to: &Destination,
+        keys: &[Bytes],
+        command: impl Fn(Vec<Bytes>) -> Command,
+    ) -> Result<Option<Refusal>, Failed> {
+        for part in keys.chunks(KEYS_MAX) {
+            if let Err(mut refusals) = self.percolate(to, command(part.to_vec())).await? {
+                return Ok(refusals.pop());
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses Percolator commands while stores of an older release may be unable to decode them.
+    pub(crate) fn check_cluster_version(&self) -> Result<(), Refused> {
+        let (needed, in_force) = (
+            Operation::PERCOLATOR_FROM,
+            self.shared.told.cluster_version(),
+        );
+        match in_force < needed {
+            true => Err(Refused::ClusterVersion { needed, in_force }),
+            false => Ok(()),
+        }
+    }
+
+    /// Validates a command's cluster version, keys and timestamps before it is proposed.
+    async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
+        self.check_cluster_version()?;
+        check_keys(to.space, command.keys())?;
+        // Checking the latest timestamp is enough: if placement allocated it, the others are not
+        // from the future either.
+        let drawn = command.drawn().into_iter().filter(|it| it.is_point()).max();
+        let drawn = drawn.unwrap_or_default();
+        let computed = command.computed().previous();
+        self.check_drawn(to, drawn.max(computed)).await?;
+        if planted(Mutant::ComputedTimestampRaises) {
+            self.shared.commits.raise(command.computed());
+        }
+        self.shared.commits.raise(drawn);
+        Ok(())
+    }
+}
+
+/// Extracts a command's outcome from its reply.
+fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
+    match written? {
+        Reply::Percolated(outcome) => Ok(outcome),
+        Reply::Unreadable(error) => Err(Failed::Broken(error.to_string())),
+        _ => unreachable!("such a command is answered by its outcome"),
+    }
+}
+
+/// Replaces an undetermined outcome with an error that makes clients resend the command.
+///
+/// A client that runs out of attempts reports a definite failure, so the command must not be one that commits
+/// its client's transaction.
+fn ask_for_retry(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
+    match written {
+        Err(Failed::Region(RegionError::Undetermined { .. })) => {
+            Err(Failed::Region(RegionError::StaleCommand))
+        }
+        written => written,
+    }
+}
+
+/// Refuses keys that are too long or lack a required keyspace prefix.
+pub(crate) fn check_keys<'a>(
+    space: Space,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<(), Refused> {
+    keys.into_iter()
+        .try_for_each(|key| match (space, &key[..]) {
+            // The key may have a keyspace prefix in either API version, because all transactional
+            // keys share one space.
+            (_, [b'x', _, _, _, key @ ..]) if !key.is_empty() => limits::check_key(key),
+            (Space::Plain, key) => limits::check_key(key),
+            (Space::Keyspace, _) => Err(Refused::TransactionPrefix),
+        })
+}
+
+fn inside_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError> {
+    let bounds = space::bounds(region);
+    match keys.iter().find(|key| !bounds.contains_encoded(key)) {
+        None => Ok(()),
+        Some(key) => Err(RegionError::KeyNotInRegion {
+            key: key.clone(),
+            region: Arc::clone(region),
+        }),
+    }
+}
+
+/// Records a read in the region's traffic statistics.
+fn count(traffic: &Traffic, requests: usize, shown: &[(Bytes, Shown)]) {
+    let bytes = shown.iter().map(|(key, shown)| match shown {
+        Shown::Value(value, _) => key.len() + value.len(),
+        Shown::Nothing | Shown::Locked(_) => 0,
+    });
+    traffic.on_read(
+        requests as u64,
+        shown.len() as u64,
+        bytes.sum::<usize>() as u64,
+    );
+    load::sample_versions(traffic, shown.iter().map(|(key, _)| key));
+}

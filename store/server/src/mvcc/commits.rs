@@ -1,0 +1,246 @@
+//! Commits whose timestamps this store chooses.
+//!
+//! A transaction that commits in one phase or asynchronously gets no commit timestamp from
+//! placement. Instead, the leader of its keys chooses one just before it proposes the command. Two
+//! rules must then hold. First, a reader that did not see the commit must have read at an earlier
+//! timestamp, so the chosen timestamp is above every read timestamp this store has seen. Second, a
+//! later reader at or above the chosen timestamp must see the commit, so it waits for the command's
+//! outcome before taking its snapshot.
+//!
+//! [`OpenCommits`] makes each side atomic. A reader raises the latest timestamp and finds the open
+//! commits on its keys. A commit registers its keys and gets a timestamp above the latest. The
+//! second to arrive therefore always sees the first. A commit is deregistered once its command is
+//! applied or can no longer be applied, regardless of the client's deadline.
+//!
+//! Reads served by an earlier leader, possibly on another store, are not tracked here.
+//! [`super::timestamps`] accounts for them.
+//!
+//! All of this state is in memory and is safe to lose. If a store goes down, the log decides its
+//! commits, and the next leader applies them before it serves a read.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tinykv_machine::mvcc::KeyRange;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::GroupId;
+use tinykv_transaction::Timestamp;
+use tokio::sync::watch;
+
+/// The commits in flight, and the latest timestamp that this store has seen.
+#[derive(Debug, Default)]
+pub struct OpenCommits(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    latest: Timestamp,
+    /// Open commits by region, key and commit number, since one key may have several.
+    open: BTreeMap<(GroupId, Bytes, u64), Open>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Open {
+    timestamp: Timestamp,
+    /// Created by the first reader that waits. Dropping it wakes all waiting readers.
+    decided: Option<watch::Sender<()>>,
+}
+
+/// The keys that a reader accesses.
+#[derive(Clone, Debug)]
+pub enum Wanted {
+    /// A list of keys.
+    Keys(Vec<Bytes>),
+    /// All keys of a range.
+    Range(KeyRange),
+}
+
+/// A registered commit. Dropping it deregisters the commit.
+#[derive(Debug)]
+pub struct OpenCommit {
+    commits: Arc<OpenCommits>,
+    region: GroupId,
+    keys: Vec<Bytes>,
+    number: u64,
+    timestamp: Timestamp,
+}
+
+/// The pending outcome of a commit that a reader must wait for.
+#[derive(Debug)]
+pub struct Fate(watch::Receiver<()>);
+
+impl OpenCommits {
+    /// Returns the latest timestamp that this store has seen.
+    pub fn latest(&self) -> Timestamp {
+        self.0.lock().latest
+    }
+
+    /// Ensures that timestamps chosen from now on are later than `drawn`, which must have been
+    /// allocated by placement. Never pass a computed timestamp: each would build on the previous
+    /// one, and commits would outrun the timestamps of readers.
+    pub fn raise(&self, drawn: Timestamp) {
+        let mut state = self.0.lock();
+        state.latest = state.latest.max(drawn);
+    }
+
+    /// Registers a read at `version`. Returns the commits that the reader must wait for before it
+    /// takes its snapshot.
+    pub fn read(&self, region: GroupId, version: Timestamp, wanted: &Wanted) -> Vec<Fate> {
+        let mut state = self.0.lock();
+        if !planted(Mutant::ReadersUnnoticed) {
+            state.latest = state.latest.max(version);
+        }
+        let mut fates = Vec::new();
+        if planted(Mutant::OpenCommitOverlooked) {
+            return fates;
+        }
+        // All keys of a commit are deregistered together, so one channel per commit is enough.
+        let mut channels = BTreeMap::new();
+        let mut look = |first, last| {
+            let open = state.open.range_mut((first, last));
+            for ((_, _, number), open) in open.filter(|(_, open)| open.timestamp <= version) {
+                let subscribe = || open.decided.get_or_insert_default().subscribe();
+                fates.push(Fate(
+                    channels.entry(*number).or_insert_with(subscribe).clone(),
+                ));
+            }
+        };
+        match wanted {
+            Wanted::Keys(keys) => {
+                for key in keys {
+                    let first = Bound::Included((region, key.clone(), 0));
+                    look(first, Bound::Included((region, key.clone(), u64::MAX)));
+                }
+            }
+            Wanted::Range(KeyRange { lower, upper }) => {
+                let last = match upper.is_empty() {
+                    true => (GroupId(region.0 + 1), Bytes::new(), 0),
+                    false => (region, upper.clone(), 0),
+                };
+                let first = (region, lower.clone(), 0);
+                if first < last {
+                    look(Bound::Included(first), Bound::Excluded(last));
+                }
+            }
+        }
+        fates
+    }
+
+    /// Registers a commit of `keys` and chooses its timestamp, which is at least `earliest`.
+    pub fn enter(
+        self: &Arc<Self>,
+        region: GroupId,
+        keys: Vec<Bytes>,
+        earliest: Timestamp,
+    ) -> OpenCommit {
+        let mut state = self.0.lock();
+        let timestamp = match planted(Mutant::CommitOneTooLate) {
+            false => state.latest.next().max(earliest),
+            true => state.latest.max(earliest).next(),
+        };
+        state.last_number += 1;
+        let number = state.last_number;
+        for key in &keys {
+            let open = Open {
+                timestamp,
+                decided: None,
+            };
+            state.open.insert((region, key.clone(), number), open);
+        }
+        drop(state);
+        OpenCommit {
+            commits: Arc::clone(self),
+            region,
+            keys,
+            number,
+            timestamp,
+        }
+    }
+}
+
+impl OpenCommit {
+    /// Returns the chosen commit timestamp.
+    pub fn timestamp(&self) -> Timestamp {
+        self.timestamp
+    }
+}
+
+impl Drop for OpenCommit {
+    fn drop(&mut self) {
+        let mut state = self.commits.0.lock();
+        for key in self.keys.drain(..) {
+            state.open.remove(&(self.region, key, self.number));
+        }
+    }
+}
+
+impl Fate {
+    /// Waits until the commit's outcome is known and its writes are readable.
+    pub async fn known(mut self) {
+        // Nothing is ever sent; the sender is dropped with the commit.
+        while self.0.changed().await.is_ok() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const REGION: GroupId = GroupId(7);
+
+    fn keys(names: &[&'static str]) -> Vec<Bytes> {
+        let bytes = |name: &&'static str| Bytes::from_static(name.as_bytes());
+        names.iter().map(bytes).collect()
+    }
+
+    fn range(lower: &'static str, upper: &'static str) -> Wanted {
+        let (lower, upper) = (Bytes::from_static(lower.as_bytes()), upper.into());
+        Wanted::Range(KeyRange { lower, upper })
+    }
+
+    #[test]
+    fn a_commit_is_later_than_every_reader_before_it() {
+        let commits = Arc::new(OpenCommits::default());
+        commits.raise(Timestamp(5));
+        assert_eq!(
+            commits
+                .enter(REGION, keys(&["a"]), Timestamp(3))
+                .timestamp(),
+            Timestamp(6)
+        );
+        let found = commits.read(REGION, Timestamp(9), &Wanted::Keys(keys(&["a"])));
+        assert!(found.is_empty(), "it has left");
+        let commit = commits.enter(REGION, keys(&["a"]), Timestamp(3));
+        assert_eq!(commit.timestamp(), Timestamp(10));
+        let later = commits.enter(REGION, keys(&["a"]), Timestamp(20));
+        assert_eq!(later.timestamp(), Timestamp(20));
+        assert_eq!(commits.latest(), Timestamp(9), "chosen ones do not count");
+    }
+
+    #[test]
+    fn a_later_reader_waits_for_the_commits_of_its_keys_alone() {
+        let commits = Arc::new(OpenCommits::default());
+        let commit = commits.enter(REGION, keys(&["b", "d"]), Timestamp(10));
+        let waits = |version, wanted| commits.read(REGION, Timestamp(version), &wanted).len();
+        assert_eq!(waits(9, range("", "")), 0);
+        assert_eq!(waits(10, range("", "")), 2);
+        assert_eq!(waits(10, range("c", "")), 1);
+        assert_eq!(waits(10, range("c", "d")), 0);
+        assert_eq!(waits(10, range("d", "b")), 0);
+        assert_eq!(waits(10, Wanted::Keys(keys(&["a", "b", "c"]))), 1);
+        let elsewhere = commits.read(GroupId(8), Timestamp(10), &range("", ""));
+        assert!(elsewhere.is_empty());
+
+        let mut fates = commits.read(REGION, Timestamp(10), &range("a", "c"));
+        let mut known = Box::pin(fates.pop().expect("one").known());
+        assert_eq!(known.as_mut().now_or_never(), None);
+        drop(commit);
+        assert_eq!(known.now_or_never(), Some(()));
+        assert_eq!(waits(10, range("", "")), 0);
+    }
+}

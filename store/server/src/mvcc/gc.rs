@@ -1,0 +1,236 @@
+//! Garbage collection of old versions of transactional keys.
+//!
+//! Placement sets the *safe point*, before which history may be removed. Collection then proceeds
+//! in three steps:
+//!
+//! 1. The store that leads the first region scans all regions for locks of transactions that began
+//!    before the safe point, checks their status at their primary keys, and resolves them.
+//!    Transactions that are still open are rolled back, since their reads could no longer be served
+//!    either. Once no such lock is left, the store reports this to placement.
+//! 2. Placement notifies all stores that the history is *cleared*. Each store raises the safe point
+//!    of the regions it leads through their logs, so that all replicas treat the same records as
+//!    removed.
+//! 3. Compactions drop those records. Long values are stored separately and are removed by a
+//!    command.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Command, Operation};
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{Lsm, LsmError};
+use tinykv_machine::space;
+use tinykv_node::handle::Target;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_proto::kvrpcpb as pb;
+use tinykv_replica::{Command as Envelope, Outcome, Region};
+use tinykv_transaction::Timestamp;
+use tinykv_transaction::record::Gone;
+
+use crate::context::platform::{Platform, RegionAnswer, RegionCall};
+use crate::raw::locks::published;
+use crate::regions::reporting::Reporting;
+
+/// Maximum number of locks scanned in one call.
+const LOCKS_AT_ONCE: u32 = 256;
+
+/// Maximum number of long values that one command removes.
+const BODIES_AT_ONCE: usize = 256;
+
+/// Timeout for one call or command.
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Collects garbage periodically until the store stops.
+pub async fn run(reporting: Reporting) {
+    let platform = reporting.platform.as_ref();
+    while !reporting.stop.is_requested() {
+        tokio::select! {
+            biased;
+            () = reporting.stop.requested() => return,
+            () = platform.sleep(reporting.intervals.collection) => {}
+        }
+        let (safe_point, cleared) = reporting.told.history();
+        if safe_point > cleared.max(reporting.told.cleared_here()) && leads_the_first(platform) {
+            // A failure is retried in the next round.
+            if end_transactions(platform, safe_point).await.is_some() {
+                reporting.told.set_cleared_here(safe_point);
+            }
+        }
+        if cleared > Timestamp::ZERO {
+            for entry in platform.directory().all() {
+                collect(&reporting.platform, &entry, cleared).await;
+            }
+        }
+    }
+}
+
+/// Returns whether this store leads the first region, which singles out one store in the cluster.
+pub(crate) fn leads_the_first(platform: &dyn Platform) -> bool {
+    let first = platform.directory().find(b"");
+    first.is_some_and(|entry| entry.view().leads)
+}
+
+/// Resolves all transactions that began before the safe point. Returns `None` if some remain.
+async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Option<()> {
+    let mut start_key = Bytes::new();
+    loop {
+        let call = RegionCall::ScanLock(pb::ScanLockRequest {
+            max_version: safe_point.0,
+            start_key: start_key.clone(),
+            limit: LOCKS_AT_ONCE,
+            ..pb::ScanLockRequest::default()
+        });
+        let answer = call_leader(platform, &start_key, call).await?;
+        let RegionAnswer::ScanLock(found) = answer else {
+            return None;
+        };
+        if found.error.is_some() {
+            return None;
+        }
+        for lock in found.locks {
+            end_one(platform, lock).await?;
+        }
+        // Resume at the key that the region returns, because placement may not yet know of a split.
+        if found.resume_key.is_empty() {
+            return Some(());
+        }
+        start_key = found.resume_key;
+    }
+}
+
+async fn end_one(platform: &dyn Platform, lock: pb::LockInfo) -> Option<()> {
+    let is_reserved = lock.lock_type() == pb::Op::PessimisticLock;
+    let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
+        primary_key: lock.primary_lock.clone(),
+        lock_ts: lock.lock_version,
+        current_ts: u64::MAX,
+        rollback_if_not_exist: true,
+        verify_is_primary: true,
+        ..pb::CheckTxnStatusRequest::default()
+    });
+    let RegionAnswer::CheckTxnStatus(status) =
+        call_leader(platform, &lock.primary_lock, call).await?
+    else {
+        return None;
+    };
+    let (key, start_version) = (lock.key, lock.lock_version);
+    let keys = vec![key.clone()];
+    let call = match is_reserved {
+        true => RegionCall::PessimisticRollback(pb::PessimisticRollbackRequest {
+            start_version,
+            for_update_ts: lock.lock_for_update_ts,
+            keys,
+            ..pb::PessimisticRollbackRequest::default()
+        }),
+        false if status.error.is_some() || status.lock_ttl > 0 => return None,
+        false => RegionCall::ResolveLock(pb::ResolveLockRequest {
+            start_version,
+            commit_version: status.commit_version,
+            keys,
+            ..pb::ResolveLockRequest::default()
+        }),
+    };
+    call_leader(platform, &key, call).await.map(drop)
+}
+
+async fn call_leader(
+    platform: &dyn Platform,
+    key: &Bytes,
+    call: RegionCall,
+) -> Option<RegionAnswer> {
+    let deadline = platform.env().now() + TIME_MAX;
+    platform.call_leader(key.clone(), call, deadline).await
+}
+
+/// Collects the garbage older than `cleared` in a region, if this store leads it.
+async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Timestamp) {
+    let view = entry.view();
+    let Some(state) = view.state.as_ref().filter(|_| view.leads) else {
+        return;
+    };
+    let region = &state.region;
+    if look(platform, region, has_versions).await != Some(true) {
+        return;
+    }
+    let safe_point = published(entry).safe_point;
+    let raise = Operation::RaiseSafePoint(cleared);
+    if safe_point < cleared && !propose(platform.as_ref(), region, raise).await {
+        return;
+    }
+    let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
+    while let Some(gone) = look(platform, region, replaced).await {
+        let is_last = gone.len() < BODIES_AT_ONCE;
+        let is_done = match gone.is_empty() {
+            true => true,
+            false => propose(platform.as_ref(), region, Operation::DropBodies(gone)).await,
+        };
+        // A refused command is retried in the next round.
+        if is_last || !is_done {
+            return;
+        }
+    }
+}
+
+/// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
+pub(crate) async fn look<T: Send + 'static>(
+    platform: &Arc<dyn Platform>,
+    region: &Region,
+    look: impl FnOnce(&Lsm, &Region) -> Result<T, LsmError> + Send + 'static,
+) -> Option<T> {
+    let (lsm, region) = (platform.lsm().clone(), region.clone());
+    let found = platform.on_pool(move || look(&lsm, &region)).await;
+    found.ok()?.ok()
+}
+
+/// Returns whether a region has transactional keys or rollback records.
+fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
+    let snapshot = lsm.snapshot();
+    for kind in [Kind::Newest, Kind::Past] {
+        if let Some(range) = engine::region_range(kind, &space::bounds(region))
+            && snapshot.iter(&range.start, &range.end)?.next()?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the keys of the records that mark a region's long values as obsolete at `cleared`.
+fn replaced_bodies(lsm: &Lsm, region: &Region, cleared: Timestamp) -> Result<Vec<Bytes>, LsmError> {
+    let mut found = Vec::new();
+    if let Some(range) = engine::region_range(Kind::Gone, &space::bounds(region)) {
+        let mut iter = lsm.snapshot().iter(&range.start, &range.end)?;
+        while found.len() < BODIES_AT_ONCE && iter.next()? {
+            if Gone::decode(&iter.value()).is_ok_and(|gone| gone.until <= cleared) {
+                found.push(Bytes::copy_from_slice(iter.key()));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Proposes one of the store's own commands, and returns whether it was applied.
+pub(crate) async fn propose(
+    platform: &dyn Platform,
+    region: &Region,
+    operation: Operation,
+) -> bool {
+    let command = Command {
+        now: PlacementTime(0),
+        operation,
+    };
+    let envelope = Envelope::build(region.epoch, command.encoded_len(), |out| {
+        command.encode_into(out);
+    });
+    let deadline = platform.env().now() + TIME_MAX;
+    let target = Target {
+        group: region.id,
+        peer: None,
+        term: None,
+        deadline,
+        answer_by: deadline,
+    };
+    matches!(platform.propose(target, envelope).await, Outcome::Ok(_))
+}

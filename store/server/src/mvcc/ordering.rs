@@ -1,0 +1,114 @@
+//! Validates the transaction timestamps that clients send, and supports those that this store
+//! chooses.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tinykv_machine::limits::Refused;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::Term;
+use tinykv_transaction::Timestamp;
+
+use super::commits::Wanted;
+use crate::serve::call::Destination;
+use crate::serve::routing::RegionError;
+use crate::serve::{Calls, Failed};
+
+/// Maximum amount by which a timestamp may exceed this store's placement time without being
+/// verified with placement, in milliseconds.
+const AHEAD_MS_MAX: u64 = 100;
+
+/// Interval at which a reader that waits for a commit rechecks that this store is still the leader.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Calls {
+    /// Registers a read at `version` and waits for the open commits that it may have to see. The
+    /// reader must take its snapshot afterwards.
+    pub(crate) async fn await_commits(
+        &self,
+        to: &Destination,
+        version: Timestamp,
+        wanted: &Wanted,
+    ) -> Result<(), Failed> {
+        if version == Timestamp::MAX {
+            return Ok(());
+        }
+        self.check_drawn(to, version).await?;
+        let now = self.shared.platform.now();
+        self.shared.long_reads.on_read(version, self.time(), now);
+        let fates = self.shared.commits.read(to.target.region, version, wanted);
+        for fate in fates {
+            tinykv_machine::probe::hit("read_waited_for_a_commit");
+            let mut known = pin!(fate.known());
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut known => break,
+                    () = self.shared.platform.sleep(LOOK_INTERVAL) => {}
+                }
+                // Stop waiting if leadership has moved: the new leader has either applied the
+                // command or never will.
+                self.check_here(&to.target)?;
+                if self.shared.platform.now() + LOOK_INTERVAL >= to.deadline {
+                    return Err(RegionError::StaleCommand.into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ensures that timestamps chosen here are later than all reads served by the region's earlier
+    /// leaders. Returns the term in which this store leads.
+    pub(crate) async fn cover_earlier_leaders(&self, to: &Destination) -> Result<Term, Failed> {
+        let entry = self.check_here(&to.target)?;
+        let term = entry.view().term;
+        let leadership = (term, to.target.epoch.version);
+        let timestamps = &self.shared.timestamps;
+        let is_covered = timestamps.covers(to.target.region, leadership);
+        if !is_covered && !planted(Mutant::EarlierReadersForgotten) {
+            self.draw(to).await?;
+            timestamps.cover(to.target.region, leadership);
+        }
+        Ok(term)
+    }
+
+    /// Refuses a timestamp that placement has not allocated. A commit far in the future would be
+    /// invisible to readers and block every later writer of its key. A read far in the future would
+    /// push all later commits beyond the other readers.
+    pub(crate) async fn check_drawn(
+        &self,
+        to: &Destination,
+        timestamp: Timestamp,
+    ) -> Result<(), Failed> {
+        if !timestamp.is_point()
+            || timestamp <= self.shared.commits.latest()
+            || planted(Mutant::FutureBelieved)
+        {
+            return Ok(());
+        }
+        let drawn_ms = self.shared.timestamps.time_ms(self.shared.platform.now());
+        let time_ms = self.time().0.max(drawn_ms);
+        if timestamp.physical_ms() <= time_ms.saturating_add(AHEAD_MS_MAX) {
+            return Ok(());
+        }
+        match timestamp <= self.draw(to).await? {
+            true => Ok(()),
+            false => Err(Refused::FromTheFuture(timestamp).into()),
+        }
+    }
+
+    /// Gets a new timestamp from placement, and records it like a read timestamp.
+    pub(crate) async fn draw(&self, to: &Destination) -> Result<Timestamp, Failed> {
+        let platform = &self.shared.platform;
+        let patience = to.deadline.saturating_sub(platform.now());
+        let drawn = tokio::select! {
+            biased;
+            drawn = self.shared.timestamps.draw(platform.as_ref()) => drawn.ok(),
+            () = platform.sleep(patience) => None,
+        };
+        // Clients retry after this error.
+        let drawn = drawn.ok_or(RegionError::StaleCommand)?;
+        self.shared.commits.raise(drawn);
+        Ok(drawn)
+    }
+}

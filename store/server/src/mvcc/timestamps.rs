@@ -1,0 +1,99 @@
+//! Timestamps that a store obtains from placement.
+//!
+//! The store needs them for two purposes. First, it verifies timestamps from clients: one that
+//! placement has not allocated would hide later commits, or be hidden itself. Second, it accounts
+//! for reads served by a region's earlier leaders, which only those leaders know. Before a store
+//! chooses its first commit timestamp for a region in a given term and range, it obtains a new
+//! timestamp. Those reads used earlier ones, because their leader could serve them only before this
+//! one was elected, or before the regions were merged.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::{GroupId, Term};
+use tinykv_transaction::Timestamp;
+
+use crate::context::placement::CallError;
+use crate::context::platform::Platform;
+
+/// The timestamps that a store has obtained from placement.
+#[derive(Debug, Default)]
+pub struct Timestamps {
+    /// The number of calls to placement started so far.
+    begun: AtomicU64,
+    /// The result of the latest call. The lock is held during a call.
+    last: tokio::sync::Mutex<Drawn>,
+    /// The physical time of the latest timestamp, and the monotonic time of its arrival.
+    time: Mutex<Option<(u64, Duration)>>,
+    /// For each region, the term and range version for which a timestamp was obtained.
+    leaderships: Mutex<BTreeMap<GroupId, (Term, u64)>>,
+}
+
+#[derive(Debug, Default)]
+struct Drawn {
+    /// The sequence number of the call.
+    number: u64,
+    timestamp: Timestamp,
+}
+
+impl Timestamps {
+    /// Returns a timestamp that was requested from placement after this call began. Concurrent
+    /// callers share one request.
+    ///
+    /// # Errors
+    /// Fails if placement does not respond.
+    pub async fn draw(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
+        let begun = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if last.number <= begun {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let timestamp = platform.timestamp().await?;
+            *last = Drawn { number, timestamp };
+            *self.time.lock() = Some((timestamp.physical_ms(), platform.env().now()));
+        }
+        Ok(last.timestamp)
+    }
+
+    /// Returns the physical time of the latest timestamp, extrapolated to `now`, in milliseconds,
+    /// or zero if there is none. After a failover, placement allocates timestamps slightly ahead of
+    /// its clock.
+    pub fn time_ms(&self, now: Duration) -> u64 {
+        let time = *self.time.lock();
+        time.map_or(0, |(ms, at)| ms + now.saturating_sub(at).as_millis() as u64)
+    }
+
+    /// Returns whether a timestamp was obtained while leading the region in this term and range
+    /// version.
+    pub fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
+        let known = self.leaderships.lock().get(&region).copied();
+        known.is_some_and(|it| {
+            it.0 == leadership.0
+                && (it.1 == leadership.1 || planted(Mutant::MergedReadersForgotten))
+        })
+    }
+
+    /// Records that a timestamp was obtained after this leadership began.
+    pub fn cover(&self, region: GroupId, leadership: (Term, u64)) {
+        let before = self.leaderships.lock().insert(region, leadership);
+        if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {
+            tinykv_machine::probe::hit("timestamp_drawn_for_a_new_range");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_and_a_merge_each_need_a_new_timestamp() {
+        let (timestamps, region) = (Timestamps::default(), GroupId(1));
+        timestamps.cover(region, (Term(2), 5));
+        assert!(timestamps.covers(region, (Term(2), 5)));
+        assert!(!timestamps.covers(region, (Term(3), 5)));
+        assert!(!timestamps.covers(region, (Term(2), 6)));
+    }
+}

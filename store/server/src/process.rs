@@ -1,0 +1,475 @@
+//! A store's lifecycle: identity, recovery, serving, reporting and graceful shutdown.
+
+pub(crate) mod batch;
+pub(crate) mod bootstrap;
+pub(crate) mod config;
+mod join;
+pub(crate) mod local_routes;
+mod routes;
+pub(crate) mod tikv_grpc;
+pub(crate) mod tinykv_grpc;
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{Settings, Switch};
+use local_routes::OwnRegions;
+use prometheus_client::registry::Registry;
+use tinykv_client::{LeaderCalls, Options, RawClient};
+use tinykv_engine::EngineOptions;
+use tinykv_env::{Env, OsEnv};
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::NodeHandle;
+use tinykv_node::node::{Node, NodeParts};
+use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
+use tinykv_node::scrape;
+use tinykv_node::storage::Storage;
+use tinykv_node::transport::Resolver;
+use tinykv_process::descriptors;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{DataDir, Identity, Role};
+use tinykv_process::memory::{self, Memory};
+use tinykv_process::pages::{self, Health};
+use tinykv_process::process::{self, Stop};
+use tinykv_process::security::Guard;
+use tinykv_process::server::{self, Listener};
+use tinykv_process::spawn::{Fatal, Tasks};
+use tinykv_proto::explain::process_server::ProcessServer;
+use tinykv_proto::metapb;
+use tinykv_redis::{RespServer, ServerParts};
+use tinykv_replica::{ShardConfig, StoreId};
+use tokio::runtime::Handle;
+use tonic::service::Routes;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use crate::context::clock::PlacementClock;
+use crate::context::placement::{Placement, Stores, call_failure};
+use crate::context::platform::NodePlatform;
+use crate::raw::expiry::{self, Expiry};
+use crate::regions::consistency::{self, Checker};
+use crate::regions::load_split;
+use crate::regions::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
+use crate::regions::splitting::Splitter;
+use crate::regions::splitting::sizes::Sizes;
+use crate::serve::Calls;
+
+/// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
+const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
+/// Time allowed for in-flight requests to finish at shutdown.
+const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
+/// Time allowed for the final reports to placement at shutdown.
+const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Runs a store process with the given command line (program name first), and returns its exit
+/// code. The playground calls this from a hidden subcommand.
+pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    process::run(arguments, |settings: &Settings| &settings.common, run)
+}
+
+/// Runs a store until `stop` is requested or a fatal error occurs.
+///
+/// # Errors
+/// Returns the fatal error, described in one sentence.
+pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
+    settings.validate()?;
+    let credentials = settings.common.security.credentials()?;
+    let shares = descriptors::shares();
+    let shares = match settings.resp_addr {
+        Some(_) => shares,
+        None => shares.without_resp(),
+    };
+    let memory = memory::Shares::find(settings.common.memory.map(|size| size.0))?;
+    let listener = Listener::bind(settings.addr).await?.within(shares);
+    let resp = match settings.resp_addr {
+        Some(address) => Some(tinykv_redis::Listener::bind(address).await?),
+        None => None,
+    };
+    let env = OsEnv::shared();
+    let mut dir = DataDir::open(Arc::clone(&env), &settings.data_dir, Role::Store)?;
+    let placement = Arc::new(Placement::new(
+        &settings.placement,
+        dir.identity(),
+        credentials,
+    ));
+    let is_new = dir.identity().is_none();
+    if is_new && !join::establish(&mut dir, &placement, &stop).await? {
+        return Ok(());
+    }
+    let identity = dir.identity().expect("established before");
+    let store = StoreId(identity.member_id);
+    let card = join::card(&settings, listener.address(), store, env.wall_clock());
+    if !is_new {
+        placement.identify(identity, dir.record().starts());
+        join::come_back(&placement, &card, &settings.data_dir).await?;
+    }
+    let addresses = std::iter::once(settings.addr).chain(settings.resp_addr);
+    let guard = Guard::open(
+        &settings.common.security,
+        placement.credentials(),
+        (&env, dir.path()),
+        addresses,
+    )?;
+    if !placement
+        .first_policy(&guard, &stop)
+        .await
+        .map_err(call_failure)?
+    {
+        return Ok(());
+    }
+    let follow_policy = Arc::clone(&placement).follow_policy(Arc::clone(&guard), stop.clone());
+    let listeners = Listeners {
+        grpc: listener.guarded(Arc::clone(&guard)),
+        resp: resp.map(|listener| listener.guarded(guard)),
+        memory,
+    };
+    let store = Store::start(settings, listeners, env, dir, placement, &stop)?;
+    store.reporters.spawn("policy", follow_policy);
+    let outcome = match store.join(&card, &stop).await {
+        Ok(()) => {
+            stop.requested().await;
+            Ok(())
+        }
+        Err(failure) => Err(failure),
+    };
+    store.end(&stop).await;
+    outcome
+}
+
+/// A store's listening sockets, which are bound first during startup.
+struct Listeners {
+    grpc: Listener,
+    /// The listener for Redis clients, if enabled.
+    resp: Option<tinykv_redis::Listener>,
+    /// The memory limits for incoming requests.
+    memory: memory::Shares,
+}
+
+/// A running store.
+struct Store {
+    settings: Settings,
+    env: Arc<dyn Env>,
+    node: Node<StoreMachine>,
+    /// Whether peers may have been lost because of log damage.
+    was_damaged: bool,
+    placement: Arc<Placement>,
+    reporting: Reporting,
+    /// The compaction filter for expired values.
+    expiry: Arc<Expiry>,
+    /// The metrics of load splits.
+    load_splits: load_split::Figures,
+    /// The tasks for reporting and orders, which are stopped first.
+    reporters: Tasks,
+    /// The tasks for in-flight writes and the server.
+    servers: Tasks,
+    /// The signal that stops the server.
+    serving: Stop,
+    /// Sets the status that `grpc.health.v1.Health` returns.
+    grpc_health: HealthReporter,
+}
+
+impl Store {
+    fn start(
+        settings: Settings,
+        listeners: Listeners,
+        env: Arc<dyn Env>,
+        dir: DataDir,
+        placement: Arc<Placement>,
+        stop: &Stop,
+    ) -> Result<Store, Failure> {
+        let fatal = Fatal::exit_process();
+        let expiry = Arc::new(Expiry::default());
+        let shares = listeners.memory;
+        let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
+        let was_damaged = storage.was_damaged();
+        let identity = dir.identity().expect("established before");
+        let changed_regions = Arc::new(ChangedRegions::default());
+        let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
+        let stores = Arc::new(stores);
+        let told = Arc::new(Told::new(dir.record()));
+        let node = Node::start(NodeParts {
+            dir,
+            storage,
+            options: node_options(&settings, &shares),
+            shard: shard_config(&settings, StoreId(identity.member_id)),
+            factory: Arc::new(|_| StoreMachine),
+            resolver: stores.clone(),
+            hooks: Arc::<ChangedRegions>::clone(&changed_regions),
+            runtime: Handle::current(),
+            fatal: fatal.clone(),
+        })?;
+        let reporters = Tasks::new(Handle::current(), fatal.clone());
+        let servers = Tasks::new(Handle::current(), fatal.clone());
+        let leaders = Arc::new(LeaderCalls::new(
+            &members(&settings),
+            placement.credentials(),
+        ));
+        let platform = |tasks: &Tasks| NodePlatform {
+            node: node.handle(),
+            env: Arc::clone(&env),
+            placement: Arc::clone(&placement),
+            leaders: Arc::clone(&leaders),
+            tasks: tasks.clone(),
+        };
+        let heard = (changed_regions, Arc::clone(&told));
+        let ends = (stop.clone(), fatal.clone());
+        let reporting = reporting(platform(&reporters), &settings, heard, ends);
+        let listening_on = listeners.grpc.address();
+        let serving = Stop::new();
+        let memory = Memory::new(&shares);
+        memory.watch(&reporters, stop.clone());
+        let platform = platform(&servers);
+        let memories = (&shares, memory.clone());
+        let calls = Calls::new(Arc::new(platform), &reporting, serving.clone(), memories);
+        let (grpc_health, health_service) = tonic_health::server::health_reporter();
+        let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
+        let process = (listening_on, placement.credentials(), shares.budget);
+        let services = routes::routes(&calls, &reporting, &settings, process)?
+            .add_service(ProcessServer::new(node.handle()))
+            .add_service(consistency::grpc::server(checker.clone()))
+            .add_service(node.peer_service().into_server())
+            .add_service(health_service);
+        let load_splits = load_split::Figures::default();
+        let mut registry = Registry::default();
+        scrape::register(&mut registry, &node.handle());
+        listeners.grpc.register(&mut registry);
+        memory.register(&mut registry);
+        calls.register(&mut registry);
+        checker.register(&mut registry);
+        load_splits.register(&mut registry);
+        if let Some(listener) = listeners.resp {
+            let own = (node.handle(), calls.routes());
+            let client = own_client(&settings, listening_on, own, stores);
+            let process = (&env, &shares, &memory);
+            let parts = resp_parts(
+                (client, Arc::clone(&reporting.clock)),
+                &settings,
+                &identity,
+                process,
+            );
+            serve_resp(listener, parts, &mut registry, (&servers, &serving));
+        }
+        let (parts, health) = (fatal.clone(), health(told, node.handle()));
+        let health = move || Health::of_parts(&parts).unwrap_or_else(&health);
+        let pages = pages::router(health, Arc::new(registry));
+        let grpc = listeners.grpc.watching(&shares, &memory);
+        let until = serving.clone();
+        servers.spawn_lasting("server", async move {
+            let server = server::serve(grpc, services, pages, until.requested());
+            server.await.unwrap_or_else(|failure| fatal.report(failure));
+        });
+        announce(&identity, listening_on);
+        Ok(Store {
+            settings,
+            env,
+            node,
+            was_damaged,
+            placement,
+            reporting,
+            expiry,
+            load_splits,
+            reporters,
+            servers,
+            serving,
+            grpc_health,
+        })
+    }
+
+    /// Bootstraps the cluster if necessary, registers the store, and starts the background tasks.
+    async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
+        let node = self.node.handle();
+        let founded = join::found(
+            &self.placement,
+            card,
+            &node,
+            self.env.as_ref(),
+            &self.settings.data_dir,
+            stop,
+        );
+        let reporting = &self.reporting;
+        if !founded.await? || !reporting.register(card).await? {
+            return Ok(());
+        }
+        reporting.told.record().on_let_in().await;
+        if self.was_damaged {
+            reporting.tell_new_peers().await?;
+        }
+        let split_size = self.settings.region_split_size.0;
+        let thresholds = self.settings.load_thresholds();
+        for (name, task) in reporting.tasks(split_size, thresholds) {
+            self.reporters.spawn_lasting(name, task);
+        }
+        let figures = self.load_splits.clone();
+        let looks = load_split::run(self.reporting.clone(), thresholds, figures);
+        self.reporters.spawn_lasting("load", looks);
+        let expiry = Arc::clone(&self.expiry);
+        self.reporters
+            .spawn_lasting("expiry", expiry::run(self.reporting.clone(), expiry));
+        Ok(())
+    }
+
+    /// Transfers leaderships away while everything is still running, then shuts the store down in
+    /// order.
+    async fn end(self, stop: &Stop) {
+        stop.request();
+        self.grpc_health
+            .set_service_status("", ServingStatus::NotServing)
+            .await;
+        self.reporters.join(LAST_WORDS_TIME_MAX).await;
+        self.node.shutdown().await;
+        self.serving.request();
+        self.servers.join(LAST_ANSWERS_TIME_MAX).await;
+        tracing::info!("stopped");
+    }
+}
+
+/// Creates the initial reporting state of a process.
+fn reporting(
+    platform: NodePlatform,
+    settings: &Settings,
+    (changed_regions, told): (Arc<ChangedRegions>, Arc<Told>),
+    (stop, fatal): (Stop, Fatal),
+) -> Reporting {
+    let store = StoreId(platform.node.identity().member_id);
+    let platform = Arc::new(platform);
+    let intervals = Intervals::default();
+    let time_max = intervals.order_time_max;
+    let splitter = Splitter::new(platform.clone(), Arc::clone(&changed_regions), time_max);
+    Reporting {
+        platform,
+        store,
+        data_dir: settings.data_dir.clone(),
+        intervals,
+        clock: Arc::new(PlacementClock::default()),
+        changed_regions,
+        told,
+        splitter: Arc::new(splitter),
+        sizes: Arc::new(Sizes::default()),
+        flows: Arc::new(Flows::default()),
+        lock_waits: Arc::default(),
+        long_reads: Arc::default(),
+        stop,
+        fatal,
+    }
+}
+
+fn announce(identity: &Identity, address: SocketAddr) {
+    let (store, cluster) = (identity.member_id, identity.cluster_id);
+    tracing::info!(store, cluster, %address, "serving");
+}
+
+/// Returns the options for the log and the engine, within the process's resource limits.
+fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOptions {
+    let mut options = expiry::engine_options(expiry);
+    options.lsm.open_tables_max = descriptors::shares().tables;
+    // Flushes and compactions that are not urgent leave most of each processor to requests.
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let rate = &mut options.lsm.compaction_bytes_per_second_min;
+    *rate = (*rate).min(processors as u64 * UNHURRIED_BYTES_PER_PROCESSOR);
+    limit_engine(shares, &mut options);
+    options
+}
+
+fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
+    limit_node(
+        shares,
+        NodeOptions {
+            lease_reads: settings.lease_reads == Switch::On,
+            ..NodeOptions::default()
+        },
+    )
+}
+
+fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
+    let mut shard = ShardConfig::new(store, 0);
+    shard.defers_commit_notices = true;
+    shard.hibernate_after_ticks = settings.hibernate_after_ticks(shard.tick);
+    shard
+}
+
+/// Returns the addresses of the placement members.
+fn members(settings: &Settings) -> Vec<String> {
+    settings.placement.iter().map(ToString::to_string).collect()
+}
+
+/// Creates the store's embedded client. It routes through placement or, where possible, from local
+/// information. Calls wait until a route is found.
+fn own_client(
+    settings: &Settings,
+    listening_on: SocketAddr,
+    (node, routes): (NodeHandle<StoreMachine>, Routes),
+    stores: Arc<Stores>,
+) -> RawClient {
+    let own_address = settings.advertised(listening_on);
+    let known = OwnRegions {
+        node,
+        stores,
+        own_address,
+        routes,
+    };
+    let credentials = known.stores.credentials();
+    RawClient::beside_with(
+        Arc::new(known),
+        &members(settings),
+        Options::default(),
+        credentials,
+    )
+}
+
+/// Assembles the dependencies of the Redis server.
+fn resp_parts(
+    (client, clock): (RawClient, Arc<PlacementClock>),
+    settings: &Settings,
+    identity: &Identity,
+    (env, shares, memory): (&Arc<dyn Env>, &memory::Shares, &Memory),
+) -> ServerParts {
+    let machine = Arc::clone(env);
+    let times = move || tinykv_redis::Times {
+        placement: clock.at(machine.now()),
+        wall_ms: u64::try_from(machine.wall_clock().as_millis()).unwrap_or(u64::MAX),
+    };
+    ServerParts {
+        client,
+        clock: tinykv_redis::Clock::new(times),
+        store: identity.member_id,
+        cluster: identity.cluster_id,
+        bytes_max: usize::try_from(shares.resp).unwrap_or(usize::MAX),
+        env: Arc::clone(env),
+        memory: memory.clone(),
+        allows_flush: settings.resp_flush == Switch::On,
+        multi: settings.resp_multi,
+    }
+}
+
+/// Starts serving Redis clients.
+fn serve_resp(
+    listener: tinykv_redis::Listener,
+    parts: ServerParts,
+    registry: &mut Registry,
+    (servers, serving): (&Tasks, &Stop),
+) {
+    let server = RespServer::new(&listener, parts);
+    server.register(registry);
+    tracing::info!(address = %listener.address(), "listening for RESP");
+    let serve = Arc::new(server).serve(listener, servers.clone(), serving.clone());
+    servers.spawn_lasting("resp", serve);
+}
+
+/// Returns the function that computes the `/health` response.
+fn health(told: Arc<Told>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
+    let answer = |healthy, message: &str| Health {
+        healthy,
+        message: message.to_owned(),
+    };
+    move || match (told.placement_hears(), node.is_out_of_space()) {
+        (true, false) => answer(true, "serving"),
+        (true, true) => answer(
+            true,
+            "serving reads and deletes; the disk has no room for writes",
+        ),
+        (false, _) => answer(false, "the placement driver does not answer this store"),
+    }
+}

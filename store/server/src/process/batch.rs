@@ -1,0 +1,200 @@
+//! `BatchCommands`: many calls on one stream.
+//!
+//! Every request id gets a response, in any order and grouping. An unsupported call gets an error
+//! in a response of the same type. Calls run independently, and responses that are ready at the
+//! same time are sent together. The stream is not read while the calls in flight would exceed
+//! [`BYTES_MAX`] or [`CALLS_MAX`], or while the client is not consuming responses, so a stream
+//! holds at most those limits plus one message. When the client disconnects, reads are dropped and
+//! writes finish in separate tasks.
+
+mod command;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, Stream, StreamExt};
+use prost::Message;
+use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
+use tinykv_proto::tikvpb::batch_commands_response::Response;
+use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
+use tinykv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use tonic::{Status, Streaming};
+
+use crate::serve::Calls;
+
+/// Limit on the bytes of calls in flight on one stream. No further call starts above it.
+const BYTES_MAX: usize = 16 << 20;
+/// Maximum number of calls in flight on one stream.
+const CALLS_MAX: usize = 2048;
+/// Fixed cost of a call in bytes, added to its length.
+const CALL_OVERHEAD: usize = 512;
+/// Assumed size of a response with many pairs, in bytes.
+const LONG_ANSWER: usize = 512 << 10;
+/// Maximum number of responses, and approximate maximum bytes, that are sent together.
+const GROUP_CALLS_MAX: usize = 256;
+const GROUP_BYTES_MAX: usize = 1 << 20;
+/// Calls in flight are answered in about `GROUPS` groups of at least `GROUP_CALLS_MIN`, so that the
+/// client processes one group while the store produces the next. With a single group, the two would
+/// take turns.
+const GROUPS: usize = 4;
+const GROUP_CALLS_MIN: usize = 16;
+
+/// Receives the next message, first waiting while memory is short.
+async fn message(
+    calls: &Calls,
+    requests: &mut Streaming<BatchCommandsRequest>,
+) -> Result<Option<BatchCommandsRequest>, Status> {
+    calls.shared.admission.wait_for_memory().await;
+    requests.message().await
+}
+
+/// One stream of calls.
+pub(crate) struct Batch {
+    calls: Arc<Calls>,
+    requests: Streaming<BatchCommandsRequest>,
+    /// Whether more requests may arrive.
+    open: bool,
+    /// Whether the last group was full, and should be sent before more work is done.
+    is_group_full: bool,
+    /// Calls that were received but not yet started.
+    waiting: VecDeque<(u64, Option<Asked>)>,
+    running: FuturesUnordered<BoxFuture<'static, Done>>,
+    /// Total cost of the running calls.
+    cost: usize,
+}
+
+/// A completed call.
+struct Done {
+    id: u64,
+    cost: usize,
+    answer: Option<Answer>,
+}
+
+impl Batch {
+    pub(crate) fn new(calls: Calls, requests: Streaming<BatchCommandsRequest>) -> Batch {
+        Batch {
+            calls: Arc::new(calls),
+            requests,
+            open: true,
+            is_group_full: false,
+            waiting: VecDeque::new(),
+            running: FuturesUnordered::new(),
+            cost: 0,
+        }
+    }
+
+    /// Returns the stream of responses, which ends once the client has closed its side and every
+    /// call is answered.
+    pub(crate) fn answers(self) -> impl Stream<Item = Result<BatchCommandsResponse, Status>> {
+        futures::stream::unfold(self, async |mut batch| {
+            batch.next().await.map(|answers| (answers, batch))
+        })
+    }
+
+    async fn next(&mut self) -> Option<Result<BatchCommandsResponse, Status>> {
+        if std::mem::take(&mut self.is_group_full) {
+            // Yield twice: for the encoder to hand over its buffer, and for the connection to write
+            // it.
+            tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
+        }
+        let stop = self.calls.shared.stop.clone();
+        loop {
+            self.begin();
+            if !self.open && self.running.is_empty() {
+                return None;
+            }
+            tokio::select! {
+                biased;
+                Some(done) = self.running.next() => return Some(Ok(self.group(done))),
+                message = message(&self.calls, &mut self.requests), if self.open && self.waiting.is_empty() => {
+                    if let Err(status) = self.receive(message) {
+                        self.open = false;
+                        return Some(Err(status));
+                    }
+                }
+                () = stop.requested(), if self.open => self.open = false,
+            }
+        }
+    }
+
+    fn receive(
+        &mut self,
+        message: Result<Option<BatchCommandsRequest>, Status>,
+    ) -> Result<(), Status> {
+        let Some(message) = message? else {
+            self.open = false;
+            return Ok(());
+        };
+        let (requests, ids) = (message.requests, message.request_ids);
+        if requests.len() != ids.len() {
+            return Err(Status::invalid_argument(format!(
+                "{} requests with {} request ids; each request needs one id",
+                requests.len(),
+                ids.len()
+            )));
+        }
+        let commands = requests.into_iter().map(|request| request.cmd);
+        self.waiting.extend(ids.into_iter().zip(commands));
+        Ok(())
+    }
+
+    /// Starts waiting calls as far as the limits allow. At least one call may always run.
+    fn begin(&mut self) {
+        while self.running.is_empty() || (self.running.len() < CALLS_MAX && self.cost < BYTES_MAX) {
+            let Some((id, asked)) = self.waiting.pop_front() else {
+                return;
+            };
+            let cost = cost(asked.as_ref());
+            self.cost += cost;
+            let calls = Arc::clone(&self.calls);
+            let call = async move {
+                let answer = match asked {
+                    Some(asked) => calls.carry_out(asked).await,
+                    None => None,
+                };
+                Done { id, cost, answer }
+            };
+            self.running.push(call.boxed());
+        }
+    }
+
+    /// Groups `first` with the other responses that are ready.
+    fn group(&mut self, first: Done) -> BatchCommandsResponse {
+        let mut group = BatchCommandsResponse::default();
+        let calls_max = (self.running.len() / GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);
+        let mut bytes = 0;
+        let mut next = Some(first);
+        while let Some(done) = next {
+            self.cost -= done.cost;
+            let response = Response { cmd: done.answer };
+            bytes += response.encoded_len();
+            group.responses.push(response);
+            group.request_ids.push(done.id);
+            if group.responses.len() >= calls_max || bytes >= GROUP_BYTES_MAX {
+                self.is_group_full = true;
+                break;
+            }
+            next = self.running.next().now_or_never().flatten();
+        }
+        group
+    }
+}
+
+fn cost(asked: Option<&Asked>) -> usize {
+    let answer = match asked {
+        Some(
+            Asked::RawScan(_)
+            | Asked::RawBatchScan(_)
+            | Asked::RawBatchGet(_)
+            | Asked::Scan(_)
+            | Asked::BatchGet(_)
+            | Asked::ScanLock(_),
+        ) => LONG_ANSWER,
+        _ => 0,
+    };
+    let bytes = asked.map_or(0, |asked| asked.encoded_len());
+    bytes + answer + CALL_OVERHEAD
+}

@@ -1,0 +1,352 @@
+//! A store's settings. A flag overrides the environment (`TINYKV_<FLAG>`), which overrides the TOML
+//! file.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+use tinykv_client::Address;
+use tinykv_process::failure::Failure;
+use tinykv_process::reachable::{is_unspecified, reachable_address};
+use tinykv_process::settings::CommonArgs;
+use tinykv_redis::Multi;
+
+use crate::regions::load_split::watch::Thresholds;
+
+pub(crate) use tinykv_process::settings::ByteSize;
+
+/// A TinyKV store: holds region replicas, and serves TiKV's API and TinyKV's own.
+///
+/// A new store gets its identity from the placement driver and writes it to its data directory,
+/// which then belongs to that store and that cluster. If the placement driver is unreachable, the
+/// store logs this once and retries twice a second indefinitely. A new store serves nothing until
+/// it has its identity. An existing store keeps serving its regions, provided it knows the
+/// addresses of the other stores.
+///
+/// Exit codes: 0 clean shutdown; 2 invalid settings or an address in use; 3 the data directory is
+/// locked, damaged, or belongs to another cluster; 70 a panic; 74 the disk failed to persist data.
+#[derive(Parser, Clone, Debug, PartialEq, Eq)]
+#[command(name = "tinykv-store")]
+pub struct Settings {
+    /// Settings shared by all TinyKV processes.
+    #[command(flatten)]
+    pub common: CommonArgs,
+
+    /// Address to listen on: gRPC for clients and stores, /health and /metrics over HTTP
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:20160")]
+    pub addr: SocketAddr,
+
+    /// Address at which clients and other stores reach this store [default: --addr]
+    #[arg(long, value_name = "HOST:PORT", value_parser = advertised_address)]
+    pub advertise_addr: Option<Address>,
+
+    /// Address to listen on for the Redis protocol, usually port 6380 [default: none]
+    ///
+    /// redis-cli and telnet can then read and write all keys of the cluster through this store.
+    /// Without certificates, any program that can reach the port can write.
+    #[arg(long, value_name = "IP:PORT")]
+    pub resp_addr: Option<SocketAddr>,
+
+    /// Whether Redis clients may delete all keys of the cluster with FLUSHALL and FLUSHDB
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
+    pub resp_flush: Switch,
+
+    /// Handling of a Redis EXEC with keys in several regions: `whole` locks them and changes them
+    /// atomically; `by-region` makes the transaction atomic only within each region
+    #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = Multi::Whole)]
+    pub resp_multi: Multi,
+
+    /// Members of the placement driver, separated by commas
+    #[arg(
+        long,
+        value_name = "HOST:PORT,…",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:2379"
+    )]
+    pub placement: Vec<Address>,
+
+    /// Data directory of this store; created if missing
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+
+    /// Split a region when it reaches this size on disk: bytes, or a number with KiB, MiB or GiB; 0
+    /// for never
+    #[arg(long, value_name = "SIZE", default_value = "96MiB")]
+    pub region_split_size: ByteSize,
+
+    /// Split a region that serves this many requests per second for five seconds, if a split would
+    /// divide the load; each key of a batch counts as a request; 0 for never
+    #[arg(long, value_name = "REQUESTS", default_value_t = 2500)]
+    pub region_split_qps: u64,
+
+    /// Like --region-split-qps, but for bytes read and written per second: bytes, or a number with
+    /// KiB, MiB or GiB; 0 for never
+    #[arg(long, value_name = "SIZE", default_value = "30MiB")]
+    pub region_split_flow: ByteSize,
+
+    /// Seconds without a request after which a region hibernates and sends no heartbeats until its
+    /// next request; 0 for never
+    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    pub hibernate_after_s: u32,
+
+    /// Whether leaders serve reads under a lease, without contacting a majority
+    ///
+    /// A lease relies on the machine's clock. Use `off` if a hypervisor can pause a machine
+    /// together with its clock; each read is then confirmed by a majority first.
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
+    pub lease_reads: Switch,
+
+    /// Log a call as slow if it takes at least this many milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 500)]
+    pub slow_log_ms: u64,
+
+    /// OpenTelemetry collector to send traces to over gRPC, usually port 4317 [default: none]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub otlp_endpoint: Option<Address>,
+
+    /// Trace one in N requests, and all slow requests
+    #[arg(long, value_name = "N", default_value = "100")]
+    pub trace_one_in: std::num::NonZeroU64,
+
+    /// Location labels of this store: KEY=VALUE, separated by commas
+    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
+    pub labels: Vec<Label>,
+}
+
+impl Settings {
+    /// Validates the settings beyond what parsing the individual flags checks.
+    ///
+    /// # Errors
+    /// Returns [`Failure::Configuration`] with a one-sentence explanation.
+    pub fn validate(&self) -> Result<(), Failure> {
+        let advertised = self.advertise_addr.as_ref().map(ToString::to_string);
+        if let Some(address) = advertised.filter(|address| is_unspecified(address)) {
+            return Err(Failure::configuration(format!(
+                "--advertise-addr {address} cannot be reached by others: name an address of this host"
+            )));
+        }
+        if (1..SPLIT_SIZE_MIN).contains(&self.region_split_size.0) {
+            return Err(Failure::configuration(format!(
+                "--region-split-size of {} bytes is too small; at least {} KiB, or 0 for never",
+                self.region_split_size.0,
+                SPLIT_SIZE_MIN >> 10
+            )));
+        }
+        if (1..SPLIT_QPS_MIN).contains(&self.region_split_qps) {
+            return Err(Failure::configuration(format!(
+                "--region-split-qps of {} requests a second is too small; at least \
+                 {SPLIT_QPS_MIN}, or 0 for never",
+                self.region_split_qps
+            )));
+        }
+        if (1..SPLIT_FLOW_MIN).contains(&self.region_split_flow.0) {
+            return Err(Failure::configuration(format!(
+                "--region-split-flow of {} bytes a second is too small; at least {} KiB, or 0 for \
+                 never",
+                self.region_split_flow.0,
+                SPLIT_FLOW_MIN >> 10
+            )));
+        }
+        for (position, label) in self.labels.iter().enumerate() {
+            if self.labels[..position]
+                .iter()
+                .any(|other| other.key == label.key)
+            {
+                return Err(Failure::configuration(format!(
+                    "--labels names `{}` twice",
+                    label.key
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the load thresholds for splitting a region.
+    pub fn load_thresholds(&self) -> Thresholds {
+        Thresholds {
+            requests_per_s: self.region_split_qps,
+            bytes_per_s: self.region_split_flow.0,
+        }
+    }
+
+    /// Returns the number of idle ticks of length `tick` after which a region hibernates, or `None`
+    /// for never.
+    pub fn hibernate_after_ticks(&self, tick: Duration) -> Option<u32> {
+        let after = Duration::from_secs(u64::from(self.hibernate_after_s));
+        let ticks = after.as_millis() / tick.as_millis().max(1);
+        (ticks > 0).then(|| u32::try_from(ticks).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the address to advertise for a store that listens on `bound` (the address with its
+    /// actual port).
+    pub fn advertised(&self, bound: SocketAddr) -> String {
+        match &self.advertise_addr {
+            Some(address) => address.to_string(),
+            None => reachable_address(bound).to_string(),
+        }
+    }
+}
+
+/// A setting that is on or off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Switch {
+    /// Enabled.
+    On,
+    /// Disabled.
+    Off,
+}
+
+/// Parses the advertised address. Replaces the parser's own errors, which refer to placement
+/// addresses.
+fn advertised_address(text: &str) -> Result<Address, String> {
+    text.parse().map_err(|_| "expected HOST:PORT".to_owned())
+}
+
+/// Minimum split size in bytes. Splitting smaller regions would cost more than it gains.
+const SPLIT_SIZE_MIN: u64 = 64 << 10;
+/// Minimum load thresholds for splitting. Any store can serve this much load in one region.
+const SPLIT_QPS_MIN: u64 = 50;
+const SPLIT_FLOW_MIN: u64 = 64 << 10;
+
+/// One `key=value` of `--labels`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Label {
+    /// The label's name, for example `zone`.
+    pub key: String,
+    /// The label's value for this store.
+    pub value: String,
+}
+
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Label, String> {
+        let expected = || Err("expected KEY=VALUE".to_owned());
+        let Some((key, value)) = text.trim().split_once('=') else {
+            return expected();
+        };
+        if key.is_empty() || value.is_empty() || value.contains('=') {
+            return expected();
+        }
+        Ok(Label {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_replica::ShardConfig;
+
+    use super::*;
+
+    fn address(text: &str) -> Address {
+        text.parse().expect("an address")
+    }
+
+    fn parse(arguments: &[&str]) -> Result<Settings, String> {
+        let mut all = vec!["tinykv-store", "--data-dir", "d"];
+        all.extend(arguments);
+        let settings = Settings::try_parse_from(all).map_err(|error| error.to_string())?;
+        settings.validate().map_err(|failure| failure.to_string())?;
+        Ok(settings)
+    }
+
+    #[test]
+    fn defaults_are_loopback() {
+        let settings = parse(&[]).expect("defaults");
+        assert_eq!(settings.addr.to_string(), "127.0.0.1:20160");
+        assert_eq!(settings.advertised(settings.addr), "127.0.0.1:20160");
+        assert_eq!(settings.placement, [address("127.0.0.1:2379")]);
+        assert_eq!(settings.labels, []);
+        assert_eq!(
+            settings.resp_addr, None,
+            "several stores on a machine need no thought"
+        );
+    }
+
+    #[test]
+    fn regions_sleep_after_three_seconds_or_as_told() {
+        let ticks = |arguments: &[&str]| {
+            let settings = parse(arguments).expect("settings");
+            settings.hibernate_after_ticks(Duration::from_millis(50))
+        };
+        assert_eq!(ticks(&[]), Some(ShardConfig::HIBERNATE_AFTER_TICKS));
+        assert_eq!(ticks(&["--hibernate-after-s=1"]), Some(20));
+        assert_eq!(ticks(&["--hibernate-after-s=0"]), None);
+        assert_eq!(ticks(&["--hibernate-after-s=4294967295"]), Some(u32::MAX));
+    }
+
+    #[test]
+    fn sizes_have_units() {
+        let size =
+            |text: &str| parse(&["--region-split-size", text]).map(|s| s.region_split_size.0);
+        assert_eq!(parse(&[]).map(|s| s.region_split_size.0), Ok(96 << 20));
+        assert_eq!(size("0"), Ok(0));
+        assert_eq!(size("100000"), Ok(100_000));
+        assert_eq!(size("64KiB"), Ok(64 << 10));
+        assert_eq!(size("4 MiB"), Ok(4 << 20));
+        assert_eq!(size("2GiB"), Ok(2 << 30));
+        assert_eq!(size("65536B"), Ok(65_536));
+    }
+
+    #[test]
+    fn busy_regions_are_split_from_a_load_on() {
+        let loads = |arguments: &[&str]| {
+            let loads = parse(arguments).expect("settings").load_thresholds();
+            (loads.requests_per_s, loads.bytes_per_s)
+        };
+        assert_eq!(loads(&[]), (2_500, 30 << 20));
+        let changed = ["--region-split-qps=50", "--region-split-flow=64KiB"];
+        assert_eq!(loads(&changed), (50, 64 << 10));
+        let never = ["--region-split-qps=0", "--region-split-flow=0"];
+        assert_eq!(loads(&never), (0, 0));
+    }
+
+    #[test]
+    fn lists_are_split_and_schemes_are_dropped() {
+        let settings = parse(&[
+            "--placement=a:1,http://b:2/",
+            "--labels=zone=z1,host=h",
+            "--advertise-addr=store.example:20160",
+        ])
+        .expect("lists");
+        assert_eq!(settings.placement, [address("a:1"), address("b:2")]);
+        assert_eq!(settings.labels[1].value, "h");
+        assert_eq!(settings.advertised(settings.addr), "store.example:20160");
+    }
+
+    #[test]
+    fn wrong_settings_are_named() {
+        for (argument, words) in [
+            ("--addr=nowhere", "--addr"),
+            ("--resp-addr=6380", "--resp-addr"),
+            ("--region-split-size=96MB", "such as 96MiB"),
+            ("--region-split-size=+1", "such as 96MiB"),
+            ("--region-split-size=99999999999GiB", "such as 96MiB"),
+            ("--region-split-size=1KiB", "at least 64 KiB"),
+            ("--region-split-qps=many", "--region-split-qps"),
+            ("--region-split-qps=49", "at least 50, or 0 for never"),
+            ("--region-split-flow=1KiB", "at least 64 KiB"),
+            ("--region-split-flow=30MB", "such as 96MiB"),
+            ("--placement=host", "such as host:2379"),
+            ("--placement=host:0", "give host:port"),
+            ("--placement=:1", "give host:port"),
+            ("--advertise-addr=host", "expected HOST:PORT"),
+            ("--hibernate-after-s=soon", "--hibernate-after-s"),
+            ("--lease-reads=maybe", "--lease-reads"),
+            ("--labels=zone", "expected KEY=VALUE"),
+            ("--labels=zone=a,zone=b", "--labels names `zone` twice"),
+            (
+                "--advertise-addr=0.0.0.0:20160",
+                "cannot be reached by others",
+            ),
+        ] {
+            let error = parse(&[argument]).expect_err(argument);
+            assert!(error.contains(words), "{argument}: {error}");
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Joins a store to its cluster, bootstrapping the cluster if necessary.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use tinykv_env::Env;
+use tinykv_keys::Asker;
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::NodeHandle;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::DataDir;
+use tinykv_process::process::Stop;
+use tinykv_process::reachable::warn_if_chosen;
+use tinykv_proto::{metapb, pdpb};
+use tinykv_replica::{Birth, StoreId};
+
+use super::bootstrap::Plan;
+use super::config::Settings;
+use crate::backup::cloning;
+use crate::context::placement::{CallError, Placement, call_failure, directory_failure};
+use crate::serve::convert::region_to_proto;
+
+/// Interval at which the first regions are polled for a leader.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Gives a new data directory a store identity in placement's cluster. Returns false if a stop is
+/// requested first.
+pub(super) async fn establish(
+    dir: &mut DataDir,
+    placement: &Placement,
+    stop: &Stop,
+) -> Result<bool, Failure> {
+    let Some(cluster_id) = placement.insist(stop, || placement.cluster_id()).await else {
+        return Ok(false);
+    };
+    let cluster_id = cluster_id.map_err(call_failure)?;
+    let Some(ids) = placement.insist(stop, || placement.allocate(1)).await else {
+        return Ok(false);
+    };
+    let store_id = *ids.map_err(call_failure)?.start();
+    let identity = dir.establish(cluster_id, store_id)?;
+    placement.identify(identity, dir.record().starts());
+    tracing::info!(
+        store = store_id,
+        cluster = cluster_id,
+        "registered a new store"
+    );
+    Ok(true)
+}
+
+/// Registers a restarted store before any of its peers becomes active, so that a process on an
+/// outdated copy of the data directory fails here (D9). If placement is unavailable, the store
+/// continues provisionally, and the other stores detect copies.
+///
+/// # Errors
+/// Fails if placement rejects the store.
+pub(super) async fn come_back(
+    placement: &Placement,
+    card: &metapb::Store,
+    data_dir: &Path,
+) -> Result<(), Failure> {
+    match placement.put_store(card.clone()).await {
+        Ok(()) => Ok(()),
+        // The store last stopped before the cluster was bootstrapped.
+        Err(CallError::Refused {
+            kind: pdpb::ErrorType::NotBootstrapped,
+            ..
+        }) => Ok(()),
+        Err(error) if error.is_temporary() => Ok(()),
+        Err(error) => Err(directory_failure(error, data_dir)),
+    }
+}
+
+/// Builds the description with which the store registers.
+pub(super) fn card(
+    settings: &Settings,
+    listening_on: SocketAddr,
+    store: StoreId,
+    wall_clock: Duration,
+) -> metapb::Store {
+    let address = settings.advertised(listening_on);
+    if settings.advertise_addr.is_none() {
+        warn_if_chosen(settings.addr, &address);
+    }
+    let labels = settings.labels.iter().map(|label| metapb::StoreLabel {
+        key: label.key.clone(),
+        value: label.value.clone(),
+    });
+    metapb::Store {
+        id: store.0,
+        address: address.clone(),
+        labels: labels.collect(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        peer_address: address.clone(),
+        status_address: address,
+        start_timestamp: i64::try_from(wall_clock.as_secs()).unwrap_or(i64::MAX),
+        ..metapb::Store::default()
+    }
+}
+
+/// Bootstraps the cluster unless another store has. Returns false if a stop is requested first.
+pub(super) async fn found(
+    placement: &Placement,
+    card: &metapb::Store,
+    node: &NodeHandle<StoreMachine>,
+    env: &dyn Env,
+    data_dir: &Path,
+    stop: &Stop,
+) -> Result<bool, Failure> {
+    let founding = Founding {
+        placement,
+        card,
+        node,
+        env,
+        data_dir,
+        stop,
+    };
+    match founding.found().await {
+        None => Ok(false),
+        Some(founded) => founded.map(|()| true),
+    }
+}
+
+struct Founding<'a> {
+    placement: &'a Placement,
+    card: &'a metapb::Store,
+    node: &'a NodeHandle<StoreMachine>,
+    env: &'a dyn Env,
+    data_dir: &'a Path,
+    stop: &'a Stop,
+}
+
+/// The result of a step, or `None` if a stop was requested.
+type Outcome<T> = Option<Result<T, Failure>>;
+
+impl Founding<'_> {
+    async fn found(&self) -> Outcome<()> {
+        match cloning::births(self.env, self.data_dir) {
+            Err(failure) => return Some(Err(failure)),
+            Ok(None) => {}
+            Ok(Some(births)) => {
+                self.carry_out(births).await?;
+                return Some(cloning::forget_births(self.env, self.data_dir).map_err(storage));
+            }
+        }
+        match Plan::load(self.env, self.data_dir) {
+            Err(error) => Some(Err(storage(error))),
+            Ok(Some(plan)) => self.offer(&plan).await,
+            Ok(None) if !self.node.directory().all().is_empty() => Some(Ok(())),
+            Ok(None) => match self.ask(|| self.placement.is_bootstrapped()).await? {
+                Err(failure) => Some(Err(failure)),
+                Ok(true) => Some(Ok(())),
+                Ok(false) => self.plan().await,
+            },
+        }
+    }
+
+    async fn plan(&self) -> Outcome<()> {
+        let ids = self
+            .ask(|| self.placement.allocate(Plan::ids_needed()))
+            .await?;
+        let plan = match ids {
+            Ok(ids) => Plan::new(ids),
+            Err(failure) => return Some(Err(failure)),
+        };
+        if let Err(error) = plan.save(self.env, self.data_dir) {
+            return Some(Err(storage(error)));
+        }
+        self.offer(&plan).await
+    }
+
+    /// Offers the plan to placement, and executes it if it is accepted.
+    async fn offer(&self, plan: &Plan) -> Outcome<()> {
+        let store = StoreId(self.card.id);
+        let regions = plan.regions(store);
+        let shown = regions
+            .iter()
+            .filter_map(|region| region_to_proto(region, Asker::Stored));
+        let shown: Vec<metapb::Region> = shown.collect();
+        match self.ask(|| self.is_accepted(&shown)).await? {
+            Err(failure) => return Some(Err(failure)),
+            Ok(true) => {
+                self.carry_out(plan.births(store)).await?;
+                tracing::info!(regions = shown.len(), "founded the cluster");
+            }
+            Ok(false) => tracing::info!("another store founded the cluster"),
+        }
+        let removed = Plan::remove(self.env, self.data_dir);
+        Some(removed.map_err(storage))
+    }
+
+    /// Offers the regions to placement, and returns whether they are the cluster's first regions.
+    async fn is_accepted(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
+        let offered = self
+            .placement
+            .bootstrap(self.card.clone(), planned.to_vec())
+            .await;
+        match offered {
+            Ok(()) => Ok(true),
+            Err(CallError::Refused {
+                kind: pdpb::ErrorType::AlreadyBootstrapped,
+                ..
+            }) => self.is_ours(planned).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether this plan bootstrapped the cluster in an earlier attempt whose response was
+    /// lost.
+    async fn is_ours(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
+        let Some(first) = planned.first() else {
+            return Ok(false);
+        };
+        let known = self.placement.region(first.id).await?;
+        Ok(known.is_some_and(|known| known.peers == first.peers))
+    }
+
+    /// Creates the peers and waits until each is a leader, which implies that its creation is
+    /// durable.
+    async fn carry_out(&self, births: Vec<Birth>) -> Option<()> {
+        let directory = self.node.directory();
+        let groups: Vec<_> = births.iter().map(|birth| birth.state.region.id).collect();
+        for birth in births {
+            if directory.group(birth.state.region.id).is_none() {
+                self.node.create(birth);
+            }
+        }
+        let led = |group| {
+            let entry = directory.group(group);
+            entry.is_some_and(|entry| entry.view().leader.is_some())
+        };
+        while !groups.iter().copied().all(led) {
+            tokio::select! {
+                () = tokio::time::sleep(LOOK_INTERVAL) => {}
+                () = self.stop.requested() => return None,
+            }
+        }
+        Some(())
+    }
+
+    async fn ask<T, F>(&self, call: impl Fn() -> F) -> Outcome<T>
+    where
+        F: Future<Output = Result<T, CallError>> + Send,
+    {
+        let answer = self.placement.insist(self.stop, call).await?;
+        Some(answer.map_err(call_failure))
+    }
+}
+
+fn storage(error: io::Error) -> Failure {
+    Failure::storage(format!("data directory: {error}"))
+}

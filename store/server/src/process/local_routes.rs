@@ -1,0 +1,72 @@
+//! Local routing for the store's embedded client. Commands for local regions keep working without
+//! placement, and need no connection if this store leads the region.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tinykv_client::routing::{Point, Route, StoreId};
+use tinykv_client::{OwnStore, RouteFallback, wire};
+use tinykv_keys::Asker;
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::NodeHandle;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_replica as replica;
+use tonic::codegen::Service;
+use tonic::service::Routes;
+
+use crate::context::placement::Stores;
+use crate::serve::convert::{peer_to_proto, region_to_proto};
+
+/// The routing information that a store has locally.
+pub(crate) struct OwnRegions {
+    /// The node with this store's regions.
+    pub(crate) node: NodeHandle<StoreMachine>,
+    /// The addresses of the other stores.
+    pub(crate) stores: Arc<Stores>,
+    /// This store's address.
+    pub(crate) own_address: String,
+    /// This store's gRPC services.
+    pub(crate) routes: Routes,
+}
+
+impl fmt::Debug for OwnRegions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OwnRegions").finish_non_exhaustive()
+    }
+}
+
+impl RouteFallback for OwnRegions {
+    fn route(&self, point: &Point) -> Option<Route> {
+        let routes = self.node.directory().all().into_iter();
+        let mut routes = routes.filter_map(|entry| route(&entry));
+        routes.find(|route| route.contains(point))
+    }
+
+    fn address(&self, store: StoreId) -> Option<String> {
+        match store.0 == self.node.identity().member_id {
+            true => Some(self.own_address.clone()),
+            false => self.stores.remembered(replica::StoreId(store.0)),
+        }
+    }
+
+    fn own_store(&self) -> Option<OwnStore> {
+        Some(self.serve())
+    }
+}
+
+impl OwnRegions {
+    /// Returns in-process access to this store's gRPC services.
+    fn serve(&self) -> OwnStore {
+        let routes = self.routes.clone();
+        let id = StoreId(self.node.identity().member_id);
+        OwnStore::new(id, move |request| Box::pin(routes.clone().call(request)))
+    }
+}
+
+fn route(entry: &RegionEntry) -> Option<Route> {
+    let view = entry.view();
+    let region = &view.state.as_ref()?.region;
+    let leader = view.leader.and_then(|id| region.peer(id));
+    let leader = leader.map(peer_to_proto);
+    wire::route(region_to_proto(region, Asker::Raw)?, leader.as_ref())
+}

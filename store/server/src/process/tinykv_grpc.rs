@@ -1,0 +1,90 @@
+//! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
+
+use tinykv_machine::limits;
+use tinykv_process::memory::DECODE_BYTES_MAX;
+use tinykv_proto::store as pb;
+use tinykv_proto::store::store_server::{Store, StoreServer};
+use tonic::codec::CompressionEncoding;
+use tonic::{Request, Response, Status};
+
+use crate::serve::Calls;
+
+pub(crate) fn server(calls: Calls) -> StoreServer<Calls> {
+    StoreServer::new(calls)
+        .max_decoding_message_size(DECODE_BYTES_MAX)
+        .max_encoding_message_size(limits::ANSWER_BYTES_MAX * 2)
+        .accept_compressed(CompressionEncoding::Gzip)
+}
+
+#[tonic::async_trait]
+impl Store for Calls {
+    async fn raw_count(
+        &self,
+        request: Request<pb::RawCountRequest>,
+    ) -> Result<Response<pb::RawCountResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_increment(
+        &self,
+        request: Request<pb::RawIncrementRequest>,
+    ) -> Result<Response<pb::RawIncrementResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_append(
+        &self,
+        request: Request<pb::RawAppendRequest>,
+    ) -> Result<Response<pb::RawAppendResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_put_if(
+        &self,
+        request: Request<pb::RawPutIfRequest>,
+    ) -> Result<Response<pb::RawPutIfResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_remove(
+        &self,
+        request: Request<pb::RawRemoveRequest>,
+    ) -> Result<Response<pb::RawRemoveResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_expire(
+        &self,
+        request: Request<pb::RawExpireRequest>,
+    ) -> Result<Response<pb::RawExpireResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_get_expiry(
+        &self,
+        request: Request<pb::RawGetExpiryRequest>,
+    ) -> Result<Response<pb::RawGetExpiryResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_write(
+        &self,
+        request: Request<pb::RawWriteRequest>,
+    ) -> Result<Response<pb::RawWriteResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_locking(
+        &self,
+        request: Request<pb::RawLockingRequest>,
+    ) -> Result<Response<pb::RawLockingResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_transact(
+        &self,
+        request: Request<pb::RawTransactRequest>,
+    ) -> Result<Response<pb::RawTransactResponse>, Status> {
+        self.serve(request).await
+    }
+}

@@ -1,0 +1,145 @@
+//! Coordinates one transaction, from acquiring its first lock to releasing its last.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tinykv_command::locking::{
+    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
+};
+use tinykv_command::transaction::{Transacted, Transaction};
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::apply::take_steps;
+use tinykv_machine::limits::ANSWER_BYTES_MAX;
+use tokio::sync::oneshot;
+
+use super::{FINISH_TIME_MAX, Participants, UNANSWERED};
+use crate::serve::routing::RegionError;
+
+/// Maximum bytes of keys and intents in one prepare command, unless a single intent is larger.
+const PREPARE_BYTES_MAX: usize = 4 << 20;
+
+pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
+    reason: "the commit of the transaction was not confirmed",
+};
+
+struct Coordinator {
+    participants: Participants,
+    /// The transaction's identity, known once its record is written.
+    owner: Option<Owner>,
+    /// The last known status of the record.
+    status: Status,
+    /// The acquired locks, grouped by the region that granted them.
+    locks: Vec<Vec<Preparation>>,
+    /// The keys that are not known to be locked.
+    claims: Vec<Claim>,
+}
+
+/// Executes a transaction, sends its outcome as soon as it is decided, and then releases the locks.
+pub(crate) async fn run(
+    participants: Participants,
+    transaction: Transaction,
+    now: PlacementTime,
+    tell: oneshot::Sender<Result<Transacted, RegionError>>,
+) {
+    let mut coordinator = Coordinator {
+        participants,
+        owner: None,
+        status: Status::Open,
+        locks: Vec::new(),
+        claims: transaction.claims(),
+    };
+    let _client_is_gone = tell.send(coordinator.decide(transaction, now).await);
+    coordinator.release().await;
+}
+
+impl Coordinator {
+    async fn decide(
+        &mut self,
+        transaction: Transaction,
+        mut now: PlacementTime,
+    ) -> Result<Transacted, RegionError> {
+        let (mut values, mut bytes) = (BTreeMap::new(), 0);
+        while !self.claims.is_empty() {
+            let claims = self.claims.clone();
+            let command = match self.owner.clone() {
+                Some(owner) => Locking::Lock { owner, claims },
+                None => Locking::Begin {
+                    nonce: self.participants.platform.env().random_u64(),
+                    claims,
+                },
+            };
+            let found = match self.participants.call(command).await? {
+                Answer::Locked { owner, time, found }
+                    if (1..=self.claims.len()).contains(&found.len()) =>
+                {
+                    (self.owner, now) = (Some(owner), now.max(time));
+                    found
+                }
+                Answer::TooLong => return Ok(Transacted::TooLong),
+                _ => return Err(UNANSWERED),
+            };
+            let mut locks = Vec::with_capacity(found.len());
+            for (Claim { key, .. }, (serial, value)) in self.claims.drain(..found.len()).zip(found)
+            {
+                bytes += value.as_ref().map_or(0, |value| value.payload.len());
+                values.extend(value.map(|value| (key.clone(), value)));
+                locks.push(Preparation {
+                    key,
+                    serial,
+                    intent: Intent::Keep,
+                });
+            }
+            self.locks.push(locks);
+            if bytes > ANSWER_BYTES_MAX {
+                return Ok(Transacted::TooLong);
+            }
+        }
+        let (transacted, writes) = take_steps(transaction, values, now);
+        if let Transacted::Done(_) = transacted {
+            self.commit(&writes).await?;
+        }
+        Ok(transacted)
+    }
+
+    /// Prepares the locks and commits the record. A read-only transaction is prepared too, which
+    /// proves that it held all its locks at the same time.
+    async fn commit(&mut self, writes: &BTreeMap<Bytes, Option<Bytes>>) -> Result<(), RegionError> {
+        for lock in self.locks.iter_mut().flatten() {
+            if let Some(stored) = writes.get(&lock.key) {
+                lock.intent = stored.clone().map_or(Intent::Delete, Intent::Put);
+            }
+        }
+        self.participants.serve(&self.locks, prepare).await?;
+        if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
+            // A missing record also leaves the outcome unknown: an earlier attempt may have
+            // committed the transaction, and the sweeper may have finished it.
+            match self.participants.decide(owner, Decision::Commit).await {
+                Ok(Status::Committed) => self.status = Status::Committed,
+                _ => return Err(IN_DOUBT),
+            }
+        }
+        Ok(())
+    }
+
+    async fn release(mut self) {
+        let Some(owner) = self.owner else { return };
+        let keys = |locks: Vec<Preparation>| locks.into_iter().map(|lock| lock.key).collect();
+        let mut groups: Vec<Vec<Bytes>> = self.locks.into_iter().map(keys).collect();
+        groups.push(self.claims.into_iter().map(|claim| claim.key).collect());
+        self.participants.deadline = self.participants.platform.now() + FINISH_TIME_MAX;
+        let _left_to_the_sweeper = self.participants.end(&owner, self.status, &groups).await;
+    }
+}
+
+/// Builds a prepare command for as many of the leading locks as fit.
+fn prepare(locks: &[Preparation]) -> Locking {
+    let mut bytes = 0;
+    let fitting = locks.iter().take_while(|lock| {
+        bytes += lock.key.len();
+        if let Intent::Put(stored) = &lock.intent {
+            bytes += stored.len();
+        }
+        bytes <= PREPARE_BYTES_MAX
+    });
+    Locking::Prepare(locks[..fitting.count().max(1)].to_vec())
+}

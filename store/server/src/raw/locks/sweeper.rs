@@ -1,0 +1,171 @@
+//! Ends transactions whose coordinators have crashed, and records when a region has no locks left.
+//!
+//! A lock's age is measured from when this store first saw it as leader, so clocks of different
+//! stores are never compared. Ending a live transaction too early is safe; it only makes the
+//! transaction fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tinykv_command::Operation;
+use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{Lsm, LsmError};
+use tinykv_machine::space;
+use tinykv_replica::Region;
+
+use super::{FINISH_TIME_MAX, Participants, published};
+use crate::context::platform::Platform;
+use crate::mvcc::gc::{look, propose};
+use crate::regions::reporting::Reporting;
+
+/// Number of sweeps per lock lifetime.
+const SWEEPS_PER_LIFE: u32 = 4;
+
+/// Additional lifetime of a transaction per key, since each key may be in a different region.
+const LIFE_PER_KEY: Duration = Duration::from_millis(5);
+
+/// Maximum number of records, and of locks, that one sweep examines per region.
+const FOUND_MAX: usize = 16 << 10;
+
+/// Maximum number of transactions being ended concurrently.
+const ENDING_MAX: usize = 256;
+
+/// A transaction's record and locks in the regions that this store leads.
+#[derive(Default)]
+struct Remains {
+    /// All keys of the transaction, if its record is here.
+    all_keys: Vec<Bytes>,
+    /// The locked keys, grouped by region.
+    locked: Vec<Vec<Bytes>>,
+}
+
+/// Sweeps periodically until the store stops.
+pub(crate) async fn run(reporting: Reporting) {
+    let (platform, life) = (&reporting.platform, reporting.intervals.raw_lock_life);
+    let mut first_seen = BTreeMap::<Owner, Duration>::new();
+    let (mut tasks, mut ending) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut pause = platform.sleep(life / SWEEPS_PER_LIFE);
+    loop {
+        tokio::select! {
+            biased;
+            () = reporting.stop.requested() => return,
+            Some(owner) = tasks.next() => {
+                ending.remove(&owner);
+                continue;
+            }
+            () = &mut pause => pause = platform.sleep(life / SWEEPS_PER_LIFE),
+        }
+        let found = sweep(platform).await;
+        let now = platform.now();
+        first_seen.retain(|owner, _| found.contains_key(owner));
+        for (owner, remains) in found {
+            let since = *first_seen.entry(owner.clone()).or_insert(now);
+            let is_old = now >= since + life + LIFE_PER_KEY * remains.all_keys.len() as u32;
+            if is_old && ending.len() < ENDING_MAX && ending.insert(owner.clone()) {
+                tasks.push(end(Arc::clone(platform), owner, remains));
+            }
+        }
+    }
+}
+
+/// Collects the records and locks in all regions that this store leads and that may have locks.
+async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
+    let mut all = BTreeMap::<Owner, Remains>::new();
+    for entry in platform.directory().all() {
+        // Read the epoch, then the serial, then take the snapshot, so that a `Clear` command is
+        // valid for the data that was scanned.
+        let (view, machine) = (entry.view(), published(&entry));
+        let Some(state) = view
+            .state
+            .as_ref()
+            .filter(|_| view.leads && machine.may_have_locks())
+        else {
+            continue;
+        };
+        let Some(found) = look(platform, &state.region, find).await else {
+            continue;
+        };
+        // A peer that lost its data during the scan was removed from the directory first.
+        let current = platform.directory().group(entry.group());
+        if found.is_empty() && current.is_some_and(|current| Arc::ptr_eq(&current, &entry)) {
+            clear(platform, state.region.clone(), machine.locked);
+        }
+        for (owner, here) in found {
+            let remains = all.entry(owner).or_default();
+            remains.all_keys.extend(here.all_keys);
+            remains.locked.extend(here.locked);
+        }
+    }
+    all
+}
+
+fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, Remains>, LsmError> {
+    let snapshot = lsm.snapshot();
+    let mut found = BTreeMap::<Owner, Remains>::new();
+    for kind in [Kind::RawRecord, Kind::RawLock] {
+        let Some(range) = engine::region_range(kind, &space::bounds(region)) else {
+            continue;
+        };
+        let mut iter = snapshot.iter(&range.start, &range.end)?;
+        let mut count = 0;
+        while count < FOUND_MAX && iter.next()? {
+            count += 1;
+            let key = Bytes::copy_from_slice(&iter.key()[1..]);
+            if kind == Kind::RawRecord {
+                if let Ok(Record { serial, keys, .. }) = Record::decode(&iter.value()) {
+                    let owner = Owner {
+                        primary: key,
+                        serial,
+                    };
+                    found.entry(owner).or_default().all_keys = keys;
+                }
+            } else if let Ok(lock) = Lock::decode(&iter.value()) {
+                let locked = &mut found.entry(lock.owner).or_default().locked;
+                locked.resize_with(1, Vec::new);
+                locked[0].push(key);
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn clear(platform: &Arc<dyn Platform>, region: Region, upto: Serial) {
+    let proposer = Arc::clone(platform);
+    let clear = async move {
+        let operation = Operation::Locking(Locking::Clear(upto));
+        propose(proposer.as_ref(), &region, operation).await;
+    };
+    platform.spawn("clear", Box::pin(clear));
+}
+
+/// Ends a transaction if this store has its record. Otherwise finishes the local locks according to
+/// the record's status.
+async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Owner {
+    let participants = Participants {
+        deadline: platform.now() + FINISH_TIME_MAX,
+        own: None,
+        platform,
+    };
+    let Remains {
+        all_keys,
+        mut locked,
+    } = remains;
+    let _tried_again_by_the_next_sweep = match all_keys.is_empty() {
+        false => {
+            // The local keys form separate groups, so they do not wait for an earlier region that
+            // is down.
+            locked.push(all_keys);
+            participants.end(&owner, Status::Open, &locked).await
+        }
+        true => match participants.decide(&owner, Decision::Ask).await {
+            Ok(status) => participants.finish(&owner, status, &locked).await,
+            Err(error) => Err(error),
+        },
+    };
+    owner
+}

@@ -1,0 +1,299 @@
+//! The handlers of TiKV's raw calls.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::Reply;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::raw::plan::{self, Pair};
+use tinykv_machine::raw::ranges::Each;
+use tinykv_machine::raw::read::{Order, Values};
+use tinykv_proto::kvrpcpb as pb;
+
+use super::{Scanning, time_left};
+use crate::serve::call::{Call, Destination};
+use crate::serve::{Calls, Failed};
+
+impl Call for pb::RawGetRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawGetResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let found = calls.get(&to, self.key).await?;
+        Ok(pb::RawGetResponse {
+            not_found: found.is_none(),
+            value: found.map(|(value, _)| value.payload).unwrap_or_default(),
+            ..pb::RawGetResponse::default()
+        })
+    }
+}
+
+impl Call for pb::RawBatchGetRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawBatchGetResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let found = calls.batch_get(&to, self.keys).await?;
+        Ok(pb::RawBatchGetResponse {
+            region_error: None,
+            pairs: pairs(found),
+        })
+    }
+}
+
+impl Call for pb::RawScanRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawScanResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let scanning = Scanning {
+            start: self.start_key,
+            end: self.end_key,
+            order: order(self.reverse),
+            keys_max: limits::scan_keys_max(self.limit),
+            values: values(self.key_only),
+            bytes_max: (self.bytes_max > 0).then_some(self.bytes_max as usize),
+            with_ttls: self.with_ttls,
+        };
+        let scanned = calls.scan(&to, scanning).await?;
+        limits::check_scan(self.limit, scanned.pairs.len())?;
+        Ok(pb::RawScanResponse {
+            region_error: None,
+            kvs: pairs(scanned.pairs),
+            resume_key: scanned.resume.unwrap_or_default(),
+            ttls_ms: match self.with_ttls {
+                true => scanned.ttls_ms,
+                false => Vec::new(),
+            },
+        })
+    }
+}
+
+impl Call for pb::RawBatchScanRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawBatchScanResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let each = Each {
+            order: order(self.reverse),
+            keys_max: limits::scan_keys_max(self.each_limit),
+            values: values(self.key_only),
+        };
+        let found = calls
+            .batch_scan(&to, &bounded(&self.ranges, each.order), each)
+            .await?;
+        limits::check_scan(self.each_limit, found.len())?;
+        Ok(pb::RawBatchScanResponse {
+            region_error: None,
+            kvs: pairs(found),
+        })
+    }
+}
+
+impl Call for pb::RawChecksumRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawChecksumResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        if self.algorithm != pb::ChecksumAlgorithm::Crc64Xor as i32 {
+            return Err(Refused::ChecksumAlgorithm(self.algorithm).into());
+        }
+        let sum = calls.checksum(&to, &self.ranges).await?;
+        Ok(pb::RawChecksumResponse {
+            checksum: sum.checksum,
+            total_kvs: sum.pairs,
+            total_bytes: sum.bytes,
+            ..pb::RawChecksumResponse::default()
+        })
+    }
+}
+
+impl Call for pb::RawGetKeyTtlRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawGetKeyTtlResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let found = calls.get(&to, self.key).await?;
+        let left = found.map(time_left).transpose()?;
+        Ok(pb::RawGetKeyTtlResponse {
+            not_found: left.is_none(),
+            ttl: left.flatten().unwrap_or(0).div_ceil(1000),
+            ..pb::RawGetKeyTtlResponse::default()
+        })
+    }
+}
+
+impl Call for pb::RawPutRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawPutResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let pair = Pair {
+            key: &self.key,
+            value: &self.value,
+            ttl_ms: limits::ttl_ms(self.ttl)?,
+        };
+        calls.change(&to, plan::put(to.space, pair)?).await?;
+        Ok(pb::RawPutResponse::default())
+    }
+}
+
+impl Call for pb::RawBatchPutRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawBatchPutResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let count = self.pairs.len();
+        let ttls = match self.ttls_ms.len() == count {
+            true => {
+                let checked = self.ttls_ms.iter().map(|ms| limits::check_ttl_ms(*ms));
+                checked.collect::<Result<_, _>>()?
+            }
+            false => limits::batch_ttls_ms(&self.ttls, self.ttl, count)?,
+        };
+        let pairs = self.pairs.iter().zip(ttls).map(|(pair, ttl_ms)| Pair {
+            key: &pair.key,
+            value: &pair.value,
+            ttl_ms,
+        });
+        let operation = plan::batch_put(to.space, pairs)?;
+        calls.change(&to, operation).await?;
+        Ok(pb::RawBatchPutResponse::default())
+    }
+}
+
+impl Call for pb::RawDeleteRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawDeleteResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        calls
+            .change(&to, plan::delete(to.space, &self.key)?)
+            .await?;
+        Ok(pb::RawDeleteResponse::default())
+    }
+}
+
+impl Call for pb::RawBatchDeleteRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawBatchDeleteResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::batch_delete(to.space, self.keys.iter().map(Bytes::as_ref))?;
+        calls.change(&to, operation).await?;
+        Ok(pb::RawBatchDeleteResponse::default())
+    }
+}
+
+impl Call for pb::RawDeleteRangeRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawDeleteRangeResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::delete_range(to.space, &self.start_key, &self.end_key)?;
+        calls.change(&to, operation).await?;
+        Ok(pb::RawDeleteRangeResponse::default())
+    }
+}
+
+impl Call for pb::RawCasRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawCasResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let expected = (!self.previous_not_exist).then_some(&*self.previous_value);
+        let ttl_ms = limits::ttl_ms(self.ttl)?;
+        let new = (!self.delete).then_some((&*self.value, ttl_ms));
+        let operation = plan::compare_and_swap(to.space, &self.key, expected, new)?;
+        match calls.change(&to, operation).await? {
+            Reply::Swapped {
+                succeeded,
+                previous,
+            } => Ok(pb::RawCasResponse {
+                succeed: succeeded,
+                previous_not_exist: previous.is_none(),
+                previous_value: previous.unwrap_or_default(),
+                ..pb::RawCasResponse::default()
+            }),
+            _ => unreachable!("a compare-and-swap is answered by its outcome"),
+        }
+    }
+}
+
+pub(crate) fn order(reverse: bool) -> Order {
+    match reverse {
+        false => Order::Forward,
+        true => Order::Reverse,
+    }
+}
+
+fn values(key_only: bool) -> Values {
+    match key_only {
+        false => Values::Included,
+        true => Values::LeftOut,
+    }
+}
+
+/// Completes the ranges of a batch scan. As in TiKV, a range without an end extends to the start of
+/// the next range, if that is further along in scan order.
+pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
+    let is_ahead = |next: &Bytes, start: &Bytes| match order {
+        Order::Forward => next > start,
+        Order::Reverse => !next.is_empty() && (start.is_empty() || next < start),
+    };
+    let next = ranges.iter().skip(1).map(|range| range.start_key.clone());
+    let next = next.chain([Bytes::new()]);
+    let ranges = ranges.iter().zip(next).map(|(range, next)| pb::KeyRange {
+        start_key: range.start_key.clone(),
+        end_key: match range.end_key.is_empty() && is_ahead(&next, &range.start_key) {
+            true => next,
+            false => range.end_key.clone(),
+        },
+    });
+    ranges.collect()
+}
+
+fn pairs(found: Vec<(Bytes, Bytes)>) -> Vec<pb::KvPair> {
+    let pair = |(key, value)| pb::KvPair {
+        error: None,
+        key,
+        value,
+    };
+    found.into_iter().map(pair).collect()
+}

@@ -1,0 +1,177 @@
+//! The handlers of TinyKV's own calls on raw keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::{Condition, Conflict, Expiry, NewExpiry, Reply};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::plan;
+use tinykv_machine::raw::ranges::Range;
+use tinykv_proto::store as pb;
+
+use super::time_left;
+use crate::serve::call::{Call, Destination};
+use crate::serve::{Calls, Failed};
+
+impl Call for pb::RawCountRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawCountResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let range = Range {
+            lower: self.start_key,
+            upper: self.end_key,
+        };
+        let counted = calls.count_keys(&to, range).await?;
+        Ok(pb::RawCountResponse {
+            count: counted.count,
+            resume_key: counted.resume.unwrap_or_default(),
+            ..pb::RawCountResponse::default()
+        })
+    }
+}
+
+impl Call for pb::RawIncrementRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawIncrementResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::increment(to.space, &self.key, self.delta)?;
+        let mut response = pb::RawIncrementResponse::default();
+        match calls.change(&to, operation).await? {
+            Reply::Sum(sum) => response.value = sum,
+            Reply::Conflict(conflict) => {
+                response.error = conflict.to_string();
+                response.set_conflict(named(conflict));
+            }
+            _ => unreachable!("an increment is answered by the sum or a conflict"),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::RawAppendRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawAppendResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::append(to.space, &self.key, &self.value)?;
+        let mut response = pb::RawAppendResponse::default();
+        match calls.change(&to, operation).await? {
+            Reply::Length(length) => response.length = length,
+            Reply::Conflict(conflict) => {
+                response.error = conflict.to_string();
+                response.set_conflict(named(conflict));
+            }
+            _ => unreachable!("an append is answered by the length or a conflict"),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::RawPutIfRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawPutIfResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let condition = condition(self.condition)?;
+        let expiry = match (self.keep_expiry, self.ttl_ms) {
+            (false, ttl_ms) => NewExpiry::After { ttl_ms },
+            (true, 0) => NewExpiry::Kept,
+            (true, ttl_ms) => return Err(Refused::TtlAndKept(ttl_ms).into()),
+        };
+        let operation = plan::put_if(to.space, &self.key, &self.value, condition, expiry)?;
+        match calls.change(&to, operation).await? {
+            Reply::Stored(succeed) => Ok(pb::RawPutIfResponse {
+                succeed,
+                ..pb::RawPutIfResponse::default()
+            }),
+            _ => unreachable!("a conditional put is answered by whether it took effect"),
+        }
+    }
+}
+
+impl Call for pb::RawRemoveRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawRemoveResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::remove(to.space, self.keys.iter().map(Bytes::as_ref))?;
+        let removed = match calls.change(&to, operation).await? {
+            Reply::Removed(removed) => removed,
+            // No keys, so nothing was proposed.
+            Reply::Done => 0,
+            _ => unreachable!("a removal is answered by a count"),
+        };
+        Ok(pb::RawRemoveResponse {
+            removed,
+            ..pb::RawRemoveResponse::default()
+        })
+    }
+}
+
+impl Call for pb::RawExpireRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawExpireResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let operation = plan::expire(to.space, &self.key, self.ttl_ms)?;
+        let mut response = pb::RawExpireResponse::default();
+        match calls.change(&to, operation).await? {
+            Reply::Expiry(Expiry::NotFound) => response.not_found = true,
+            Reply::Expiry(Expiry::Changed { had_expiry }) => response.had_expiry = had_expiry,
+            _ => unreachable!("a new expiry is answered by what it replaced"),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::RawGetExpiryRequest {
+    const IS_READ: bool = true;
+
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawGetExpiryResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let found = calls.get(&to, self.key).await?;
+        let left = found.map(time_left).transpose()?;
+        Ok(pb::RawGetExpiryResponse {
+            not_found: left.is_none(),
+            ttl_ms: left.flatten(),
+            ..pb::RawGetExpiryResponse::default()
+        })
+    }
+}
+
+fn condition(number: i32) -> Result<Condition, Refused> {
+    match pb::Condition::try_from(number) {
+        Ok(pb::Condition::Always) => Ok(Condition::Always),
+        Ok(pb::Condition::IfAbsent) => Ok(Condition::IfAbsent),
+        Ok(pb::Condition::IfPresent) => Ok(Condition::IfPresent),
+        Err(_) => Err(Refused::Condition(number)),
+    }
+}
+
+fn named(conflict: Conflict) -> pb::Conflict {
+    match conflict {
+        Conflict::NotAnInteger => pb::Conflict::NotAnInteger,
+        Conflict::Overflow => pb::Conflict::Overflow,
+        Conflict::TooLong(_) => pb::Conflict::TooLong,
+    }
+}

@@ -1,0 +1,177 @@
+//! Cross-region transactions on raw keys: the call that starts one, and the call that executes its
+//! locking commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::locking::{Answer, Locking, Status};
+use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::{Command, CommandError, Operation, Reply};
+use tinykv_keys::engine;
+use tinykv_machine::limits::{Refused, TRANSACTION_STEPS_MAX};
+use tinykv_machine::raw::plan;
+use tinykv_machine::space::Space;
+use tinykv_proto::store as pb;
+use tokio::sync::oneshot;
+
+use super::locks::{Participants, coordinator};
+use super::steps;
+use crate::serve::call::{Call, Destination};
+use crate::serve::routing::RegionError;
+use crate::serve::{Calls, Failed};
+
+impl Call for pb::RawWriteRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawWriteResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let mut response = pb::RawWriteResponse::default();
+        if self.command.is_empty() {
+            let steps = self.mutations.into_iter().map(step).collect();
+            let expected = Vec::new();
+            calls
+                .transact_anywhere(&to, Transaction { expected, steps })
+                .await?;
+            return Ok(response);
+        }
+        match calls
+            .transact_anywhere(&to, steps::decode(&self.command)?)
+            .await
+        {
+            Err(Failed::Refused(Refused::ClusterVersion {
+                needed: Operation::PERCOLATOR_FROM,
+                ..
+            })) => {}
+            outcome => response.outcome = outcome?.encode(),
+        }
+        Ok(response)
+    }
+}
+
+impl Call for pb::RawLockingRequest {
+    async fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> Result<pb::RawLockingResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        calls.check_locks_allowed(&to)?;
+        let decoded = Command::decode(&self.command).map_err(Refused::Malformed)?;
+        let command = match plan::within_limit(decoded.operation)? {
+            Operation::Locking(command) if !matches!(command, Locking::Clear(_)) => command,
+            _ => return Err(Refused::Malformed(CommandError::Operation(0)).into()),
+        };
+        let keys = command.keys();
+        // A copy step has two keys.
+        if keys.len() > 2 * TRANSACTION_STEPS_MAX {
+            return Err(Refused::TooManySteps(keys.len()).into());
+        }
+        keys.iter().try_for_each(|key| to.space.check_key(key))?;
+        match calls.locking(&to, command).await {
+            Err(Failed::Region(RegionError::Undetermined { .. })) => {
+                Err(RegionError::StaleCommand.into())
+            }
+            answer => Ok(pb::RawLockingResponse {
+                answer: answer?.encode(),
+                ..pb::RawLockingResponse::default()
+            }),
+        }
+    }
+}
+
+impl Calls {
+    async fn transact_anywhere(
+        &self,
+        to: &Destination,
+        transaction: Transaction,
+    ) -> Result<Transacted, Failed> {
+        let view = self.check_here(&to.target)?.view();
+        let is_here = |key: &Bytes| {
+            view.state
+                .iter()
+                .all(|it| to.space.contains(&it.region, key))
+        };
+        if transaction.keys().all(is_here) {
+            return self.transact(to, transaction).await;
+        }
+        self.check_locks_allowed(to)?;
+        let now = self.time_for(&plan::transaction(to.space, transaction.clone())?)?;
+        self.shared.admission.wait_for_memory().await;
+        let participants = Participants {
+            platform: Arc::clone(&self.shared.platform),
+            own: Some(self.clone()),
+            deadline: to.deadline,
+        };
+        // Run the coordinator in a separate task, so that it releases the locks even if the client
+        // disconnects.
+        let (tell, outcome) = oneshot::channel();
+        let task = coordinator::run(participants, transaction, now, tell);
+        self.shared.platform.spawn("coordinator", Box::pin(task));
+        Ok(outcome.await.unwrap_or(Err(coordinator::IN_DOUBT))?)
+    }
+
+    fn check_locks_allowed(&self, to: &Destination) -> Result<(), Refused> {
+        let (needed, in_force) = (
+            Operation::PERCOLATOR_FROM,
+            self.shared.told.cluster_version(),
+        );
+        match to.space {
+            Space::Keyspace => Err(Refused::NotServed("locks on raw keys of a keyspace")),
+            Space::Plain if in_force < needed => Err(Refused::ClusterVersion { needed, in_force }),
+            Space::Plain => Ok(()),
+        }
+    }
+
+    /// Executes a command if this store leads the region of its first key.
+    pub(crate) async fn locking_here(
+        &self,
+        command: &Locking,
+        deadline: Duration,
+    ) -> Option<Result<Answer, Failed>> {
+        let directory = self.shared.platform.directory();
+        let target = self.target_if_led(&*directory.find(command.keys().first()?)?)?;
+        let to = Destination {
+            target,
+            space: Space::Plain,
+            deadline,
+        };
+        Some(self.locking(&to, command.clone()).await)
+    }
+
+    /// Executes a command, and wakes the requests that wait for the locks it released.
+    async fn locking(&self, to: &Destination, command: Locking) -> Result<Answer, Failed> {
+        let operation = Operation::Locking(command.clone());
+        let Reply::Locking(answer) = self.change(to, operation).await? else {
+            unreachable!("a command about locks is answered in kind");
+        };
+        let released: Vec<Bytes> = match (&command, &answer) {
+            (Locking::Finish { keys, .. }, Answer::Served(count)) => {
+                let keys = keys.iter().take(*count);
+                keys.map(|key| engine::raw_lock(key).into()).collect()
+            }
+            (Locking::Decide(owner, _), Answer::Status(Status::Over)) => {
+                vec![engine::raw_record(&owner.primary).into()]
+            }
+            _ => Vec::new(),
+        };
+        self.shared.blocked.waits.on_released(&released);
+        Ok(answer)
+    }
+}
+
+fn step(mutation: pb::RawMutation) -> Step {
+    let expiry = match mutation.ttl_ms {
+        0 => NextExpiry::Never,
+        ttl_ms => NextExpiry::After(ttl_ms),
+    };
+    let put = |payload| Change::Put { payload, expiry };
+    Step {
+        key: mutation.key,
+        when: When::Always,
+        change: mutation.value.map_or(Change::Remove, put),
+        tells_payload: false,
+    }
+}

@@ -1,0 +1,70 @@
+//! Tracks the regions that have changes to report.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use tinykv_node::hooks::Hooks;
+use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::{Observed, RegionChange};
+use tokio::sync::Notify;
+
+use crate::feed::Watchers;
+
+/// Collects change notifications from the shards, keeping one per region however often it changes.
+#[derive(Debug, Default)]
+pub struct ChangedRegions {
+    changed: Mutex<BTreeSet<GroupId>>,
+    damaged: Mutex<BTreeSet<GroupId>>,
+    wake: Notify,
+    /// The watchers, which receive writes through the same hooks.
+    pub(crate) watchers: Watchers,
+}
+
+impl ChangedRegions {
+    /// Marks a region as changed.
+    pub fn note(&self, group: GroupId) {
+        self.changed.lock().insert(group);
+        self.wake.notify_one();
+    }
+
+    /// Returns the changed regions and clears the set.
+    pub fn take(&self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut *self.changed.lock())
+    }
+
+    /// Resolves once a region may have changed.
+    pub async fn arrived(&self) {
+        self.wake.notified().await;
+    }
+
+    /// Returns the regions whose local peer is damaged.
+    pub fn damaged(&self) -> Vec<u64> {
+        self.damaged.lock().iter().map(|group| group.0).collect()
+    }
+}
+
+impl Hooks for ChangedRegions {
+    fn wants_writes(&self) -> bool {
+        !self.watchers.is_empty()
+    }
+
+    fn observed(&self, observed: &Observed) {
+        self.watchers.on_applied(observed);
+    }
+
+    fn region_changed(&self, change: &RegionChange) {
+        match change {
+            RegionChange::Region { state, .. } => self.note(state.region.id),
+            RegionChange::Machine(_) => {}
+            RegionChange::Leader { group, .. } => self.note(*group),
+            RegionChange::Gone { group, .. } => {
+                self.damaged.lock().remove(group);
+                self.note(*group);
+            }
+        }
+    }
+
+    fn damaged(&self, group: GroupId, _peer: PeerId) {
+        self.damaged.lock().insert(group);
+    }
+}

@@ -1,0 +1,285 @@
+//! Consistency checks, which verify that all replicas of a region hold the same data (F3).
+//!
+//! The leader's store appends a check entry to the region's log. Every replica that applies it
+//! computes a checksum of its state and data as of that entry, in the background
+//! ([`tinykv_node::regions::checksum`]), and keeps it to be fetched. The leader's store fetches its own
+//! checksum and those of the other peers, and compares them ([`compare`]). All replicas use the
+//! same log index, so writes need not stop. A lagging follower is compared if it reaches that index
+//! before the deadline.
+//!
+//! A difference is only reported: in the response, as an error in the log and in a metric
+//! (`tinykv_store_checks`), with the region, index, peers and all checksums. Checksums cannot prove
+//! which replica is wrong. It is probably the one outside the majority, but a bug shared by two
+//! replicas looks the same. The operator decides, and removes a peer with `region remove-peer`.
+//!
+//! A replica that does not report in time (its store is down, or busy with other checks) does not
+//! count as a difference. It is listed with the reason.
+//!
+//! Limits: one check per region at a time, and [`CHECKS_MAX`] checks per leading store. For the
+//! limits on checksums, see [`tinykv_node::regions::checksum`].
+
+pub mod compare;
+pub(crate) mod grpc;
+mod metrics;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use tinykv_env::Env;
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::NodeHandle;
+use tinykv_node::regions::checksum::Sum;
+use tinykv_node::transport::Resolver;
+use tinykv_proto::check as pb;
+use tinykv_proto::check::check_client::CheckClient;
+use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
+use tinykv_replica::{
+    AdminAction, AdminCommand, Answer, Outcome, Peer, Refusal, Region, RegionEpoch,
+};
+use tonic::Request;
+use tonic::transport::Endpoint;
+
+use compare::Compared;
+use metrics::{Ended, Figures};
+
+/// Maximum number of checks that a store leads concurrently.
+pub const CHECKS_MAX: usize = 2;
+
+/// Timeout for connecting to another store.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+
+/// The part of a check's timeout that is reserved for returning the response.
+const WAY_BACK: Duration = Duration::from_millis(200);
+
+/// The reason a region was not checked.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotChecked {
+    /// This store does not lead the region.
+    #[error("this store does not lead region {0}; ask the store of its leader")]
+    NotLeader(GroupId),
+    /// An earlier check of the region is still in progress.
+    #[error("a check of region {0} is in progress; try again when it is done")]
+    UnderWay(GroupId),
+    /// See [`CHECKS_MAX`].
+    #[error("this store is checking {CHECKS_MAX} regions, the most allowed; try again later")]
+    Busy,
+    /// The region has no replica on this store.
+    #[error("region {0} has no replica on this store; ask the placement driver for its stores")]
+    UnknownRegion(GroupId),
+    /// The leader did not accept the check entry.
+    #[error("region {group} rejected the consistency check: {reason}; try again")]
+    NotTaken {
+        /// The region.
+        group: GroupId,
+        /// The reason given by the leader.
+        reason: String,
+    },
+}
+
+/// One replica's report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Told {
+    /// The replica.
+    pub peer: Peer,
+    /// The replica's checksum, or the reason it reported none.
+    pub sum: Result<Sum, String>,
+}
+
+/// Checks the regions that this store leads, and reports the checksums of local replicas.
+#[derive(Clone)]
+pub struct Checker {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    node: NodeHandle<StoreMachine>,
+    env: Arc<dyn Env>,
+    stores: Arc<dyn Resolver>,
+    under_way: Mutex<BTreeSet<GroupId>>,
+    figures: Figures,
+}
+
+/// A guard that marks a region's check as in progress.
+struct UnderWay<'a> {
+    checker: &'a Checker,
+    group: GroupId,
+}
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.checker.shared.under_way.lock().remove(&self.group);
+    }
+}
+
+impl Checker {
+    /// Creates a checker with no checks in progress.
+    pub fn new(
+        node: NodeHandle<StoreMachine>,
+        env: Arc<dyn Env>,
+        stores: Arc<dyn Resolver>,
+    ) -> Checker {
+        Checker {
+            shared: Arc::new(Shared {
+                node,
+                env,
+                stores,
+                under_way: Mutex::default(),
+                figures: Figures::default(),
+            }),
+        }
+    }
+
+    /// Registers the checker's metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        self.shared.figures.register(registry);
+    }
+
+    /// Compares all replicas of a region that this store leads, within `time`. Returns the region
+    /// as of the check, and the comparison.
+    ///
+    /// # Errors
+    /// Fails if the check could not be started.
+    pub async fn check(
+        &self,
+        group: GroupId,
+        time: Duration,
+    ) -> Result<(Arc<Region>, Compared), NotChecked> {
+        let checked = self.try_check(group, time).await;
+        let outcome = match &checked {
+            Err(_) => Ended::Refused,
+            Ok((_, compared)) if compared.differs() => Ended::Different,
+            Ok((_, compared)) if compared.is_complete() => Ended::Same,
+            Ok(_) => Ended::Incomplete,
+        };
+        self.shared.figures.count(outcome);
+        if let Ok((_, compared)) = &checked
+            && compared.differs()
+        {
+            let replicas = &compared.replicas;
+            tracing::error!(%group, ?replicas, "REPLICAS DIFFER: {}", compared.sentence());
+        }
+        checked
+    }
+
+    async fn try_check(
+        &self,
+        group: GroupId,
+        time: Duration,
+    ) -> Result<(Arc<Region>, Compared), NotChecked> {
+        let _under_way = self.begin(group)?;
+        let node = &self.shared.node;
+        let time = time.saturating_sub(WAY_BACK);
+        let deadline = node.now() + time;
+        let epoch = self.led_epoch(group)?;
+        let id = self.shared.env.random_u64();
+        let region = self.propose(group, epoch, id, deadline).await?;
+        let told = region.peers.iter().map(|peer| async move {
+            let left = deadline.saturating_sub(node.now());
+            let sum = tokio::time::timeout(left, self.sum_of(*peer, group, id, left)).await;
+            Told {
+                peer: *peer,
+                sum: sum.unwrap_or_else(|_| Err("no answer in time".to_owned())),
+            }
+        });
+        let told = futures::future::join_all(told).await;
+        Ok((region, compare::compare(told)))
+    }
+
+    fn begin(&self, group: GroupId) -> Result<UnderWay<'_>, NotChecked> {
+        let mut under_way = self.shared.under_way.lock();
+        if under_way.contains(&group) {
+            return Err(NotChecked::UnderWay(group));
+        }
+        if under_way.len() >= CHECKS_MAX {
+            return Err(NotChecked::Busy);
+        }
+        under_way.insert(group);
+        Ok(UnderWay {
+            checker: self,
+            group,
+        })
+    }
+
+    fn led_epoch(&self, group: GroupId) -> Result<RegionEpoch, NotChecked> {
+        let entry = self.shared.node.directory().group(group);
+        let view = entry.ok_or(NotChecked::UnknownRegion(group))?.view();
+        match &view.state {
+            Some(state) if view.leads => Ok(state.region.epoch),
+            _ => Err(NotChecked::NotLeader(group)),
+        }
+    }
+
+    /// Proposes the check entry, and returns the region as of that entry.
+    async fn propose(
+        &self,
+        group: GroupId,
+        epoch: RegionEpoch,
+        id: u64,
+        deadline: Duration,
+    ) -> Result<Arc<Region>, NotChecked> {
+        let command = AdminCommand::Check { id };
+        let action = AdminAction::Command { epoch, command };
+        let not_taken = |reason| Err(NotChecked::NotTaken { group, reason });
+        match self.shared.node.admin(group, action, deadline).await {
+            Outcome::Ok(Answer::Changed(region)) => Ok(region),
+            Outcome::Ok(_) => unreachable!("a check is answered by its region"),
+            Outcome::DefinitelyNot(Refusal::NotLeader { .. }) => Err(NotChecked::NotLeader(group)),
+            Outcome::DefinitelyNot(refusal) => not_taken(format!("{refusal:?}")),
+            Outcome::Undetermined(doubt) => not_taken(format!("{doubt:?}")),
+        }
+    }
+
+    async fn sum_of(
+        &self,
+        peer: Peer,
+        group: GroupId,
+        id: u64,
+        time: Duration,
+    ) -> Result<Sum, String> {
+        if peer.store.0 == self.shared.node.identity().member_id {
+            return self.sum_here(group, id).await;
+        }
+        let store = self.shared.stores.resolve(peer.store).await;
+        let store = store.ok_or("the address of its store is unknown")?;
+        let endpoint = Endpoint::from_shared(format!("http://{}", store.address))
+            .map_err(|error| error.to_string())?
+            .connect_timeout(CONNECT_TIME);
+        let unreachable = |error| format!("its store cannot be reached: {error}");
+        let channel = self
+            .shared
+            .stores
+            .credentials()
+            .connect(endpoint)
+            .await
+            .map_err(unreachable)?;
+        let mut request = Request::new(pb::ReplicaSumRequest {
+            region_id: group.0,
+            check_id: id,
+        });
+        request.set_timeout(time);
+        let answer = CheckClient::new(channel).replica_sum(request).await;
+        let answer = answer.map_err(|status| status.message().to_owned())?;
+        let pb::ReplicaSumResponse { sum, error } = answer.into_inner();
+        let sum = sum.ok_or(error)?;
+        Ok(Sum {
+            entry: EntryId {
+                index: LogIndex(sum.index),
+                term: Term(sum.term),
+            },
+            crc32c: sum.crc32c,
+            pairs: sum.pairs,
+            bytes: sum.bytes,
+        })
+    }
+
+    /// Waits for a local replica's checksum and returns it.
+    pub async fn sum_here(&self, group: GroupId, check: u64) -> Result<Sum, String> {
+        let sums = self.shared.node.checksums();
+        sums.wait(group, check)
+            .await
+            .map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,371 @@
+//! Sends heartbeats for the regions that this store leads, and executes the orders returned.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use tinykv_keys::Asker;
+use tinykv_proto::{metapb, pdpb};
+use tinykv_raft::{GroupId, PeerId, Role};
+use tinykv_replica::{
+    AdminAction, AdminCommand, GroupStatus, Outcome, PeerRole, Region, RegionEpoch, RegionState,
+};
+use tokio::sync::mpsc;
+
+use super::Reporting;
+use super::flows::Telling;
+use super::order::{NotCarriedOut, Order, Task, order};
+use super::rhythm::Rhythm;
+use crate::context::platform::Orders;
+use crate::regions::splitting::sizes::measure;
+use crate::regions::splitting::{Places, SplitReason};
+use crate::serve::convert::{peer_to_proto, region_to_proto};
+
+/// Maximum number of queued heartbeats. Further ones are sent later.
+const QUEUE_MAX: usize = 1024;
+/// Minimum interval between two checks for due heartbeats.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of regions in one status query to the shards.
+const ASKED_AT_ONCE: usize = 128;
+
+/// Reports regions until the store stops. A broken stream is reopened to the current placement
+/// leader.
+pub(super) async fn run(reporting: Reporting) {
+    let mut reporter = Reporter {
+        due: BTreeMap::new(),
+        ordered: BTreeMap::new(),
+        told: BTreeMap::new(),
+        reporting,
+    };
+    while !reporter.reporting.stop.is_requested() {
+        let (heartbeats, stream) = mpsc::channel(QUEUE_MAX);
+        // Queue the first heartbeats before opening the stream, because a server may wait for one
+        // before it responds.
+        reporter.note_all();
+        reporter.send_due(&heartbeats).await;
+        let platform = Arc::clone(&reporter.reporting.platform);
+        let opened = tokio::select! {
+            biased;
+            () = reporter.reporting.stop.requested() => return,
+            opened = platform.region_heartbeats(stream) => opened,
+        };
+        match opened {
+            Ok(orders) => reporter.report(&heartbeats, orders).await,
+            Err(error) => tracing::debug!("cannot open the stream of heartbeats: {error}"),
+        }
+        platform.forget_leader();
+        tokio::select! {
+            biased;
+            () = reporter.reporting.stop.requested() => {}
+            () = platform.sleep(LOOK_INTERVAL) => {}
+        }
+    }
+}
+
+struct Reporter {
+    reporting: Reporting,
+    /// The time of the next heartbeat of each region led here.
+    due: BTreeMap<GroupId, Duration>,
+    /// The time at which each region last received an order.
+    ordered: BTreeMap<GroupId, Duration>,
+    /// The last reported traffic of each region led here.
+    told: BTreeMap<GroupId, Telling>,
+}
+
+type Heartbeats = mpsc::Sender<pdpb::RegionHeartbeatRequest>;
+
+/// The result of trying to send a heartbeat.
+enum Sent {
+    /// The heartbeat was queued, and the next one is due at this time.
+    Again(Duration),
+    /// No heartbeat was sent, because this store does not lead the region.
+    NotLedHere,
+    /// The stream is full or broken.
+    NoRoom,
+}
+
+impl Reporter {
+    fn note_all(&mut self) {
+        for entry in self.reporting.platform.directory().all() {
+            self.due.insert(entry.group(), Duration::ZERO);
+        }
+    }
+
+    /// Serves one stream until it breaks or the store stops.
+    async fn report(&mut self, heartbeats: &Heartbeats, mut orders: Orders) {
+        loop {
+            let patience = self.until_due();
+            let platform = Arc::clone(&self.reporting.platform);
+            tokio::select! {
+                biased;
+                () = self.reporting.stop.requested() => return,
+                order = orders.next() => match order {
+                    Some(Ok(response)) => self.obey(&response),
+                    None => return,
+                    Some(Err(status)) => {
+                        tracing::debug!("the stream of heartbeats broke: {}", status.message());
+                        return;
+                    }
+                },
+                () = self.reporting.changed_regions.arrived() => {
+                    for group in self.reporting.changed_regions.take() {
+                        self.due.insert(group, Duration::ZERO);
+                    }
+                    self.send_due(heartbeats).await;
+                }
+                () = platform.sleep(patience) => self.send_due(heartbeats).await,
+            }
+            if heartbeats.is_closed() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the time until the next heartbeat is due.
+    fn until_due(&self) -> Duration {
+        let now = self.reporting.platform.now();
+        let next = self.due.values().min();
+        let wait = next.map_or(Duration::MAX, |at| at.saturating_sub(now));
+        wait.max(LOOK_INTERVAL)
+    }
+
+    async fn send_due(&mut self, heartbeats: &Heartbeats) {
+        let now = self.reporting.platform.now();
+        let due = self.due.iter().filter(|(_, at)| **at <= now);
+        let due: Vec<GroupId> = due.map(|(group, _)| *group).collect();
+        for groups in due.chunks(ASKED_AT_ONCE) {
+            let mut statuses = self.reporting.platform.statuses_of(groups).await;
+            for group in groups {
+                let status = statuses.remove(group);
+                match self.send(*group, status, now, heartbeats) {
+                    Sent::Again(at) => self.due.insert(*group, at),
+                    Sent::NotLedHere => self.due.remove(group),
+                    // The heartbeat remains due.
+                    Sent::NoRoom => return,
+                };
+            }
+        }
+    }
+
+    fn send(
+        &mut self,
+        group: GroupId,
+        status: Option<GroupStatus>,
+        now: Duration,
+        heartbeats: &Heartbeats,
+    ) -> Sent {
+        let Some(status) = status.filter(|status| status.raft.role == Role::Leader) else {
+            self.ordered.remove(&group);
+            self.told.remove(&group);
+            return Sent::NotLedHere;
+        };
+        let Some(mut heartbeat) = self.heartbeat(&status) else {
+            return Sent::NotLedHere;
+        };
+        let telling = self.tell_flow(group, now, &mut heartbeat);
+        if heartbeats.try_send(heartbeat).is_err() {
+            return Sent::NoRoom;
+        }
+        self.told.insert(group, telling);
+        self.open_if_complete(&status);
+        let after_order = self.reporting.intervals.order_time_max / 2;
+        let ordered = self.ordered.get(&group);
+        let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
+        let rhythm = match is_ordered || is_under_way(&status) {
+            true => Rhythm::UnderWay,
+            false if self.reporting.flows.is_busy(group) => Rhythm::Busy,
+            false => Rhythm::AtRest,
+        };
+        Sent::Again(rhythm.next(group, now, &self.reporting.intervals))
+    }
+
+    fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
+        let region = &status.state.as_ref()?.region;
+        let known = self.reporting.sizes.of(region);
+        let contents = known.unwrap_or_else(|| measure(self.reporting.platform.lsm(), region));
+        let mut heartbeat = heartbeat(status, region, self.reporting.intervals.down_after)?;
+        heartbeat.approximate_size = contents.bytes;
+        heartbeat.set_split_refusal(self.reporting.splitter.take_refusal(region.id));
+        let lsm = self.reporting.platform.lsm();
+        let ranges = tinykv_machine::space::ranges(region).into_iter();
+        let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
+        heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
+        Some(heartbeat)
+    }
+
+    /// Adds the region's traffic to a heartbeat. Returns the state to record once the heartbeat is
+    /// sent.
+    fn tell_flow(
+        &self,
+        group: GroupId,
+        now: Duration,
+        heartbeat: &mut pdpb::RegionHeartbeatRequest,
+    ) -> Telling {
+        let mut telling = self.told.get(&group).copied().unwrap_or_default();
+        let Some(entry) = self.reporting.platform.directory().group(group) else {
+            return telling;
+        };
+        let flow = entry.traffic().flow();
+        let told = telling.tell(flow, now);
+        if let Some(told) = told {
+            heartbeat.bytes_written = told.flow.bytes_written;
+            heartbeat.keys_written = told.flow.keys_written;
+            heartbeat.bytes_read = told.flow.bytes_read;
+            heartbeat.keys_read = told.flow.keys_read;
+            heartbeat.interval = Some(told.to_proto(self.reporting.platform.env().wall_clock()));
+        }
+        if told.is_some() || telling.is_new() {
+            telling.note(flow, now);
+        }
+        telling
+    }
+
+    fn obey(&mut self, response: &pdpb::RegionHeartbeatResponse) {
+        let group = GroupId(response.region_id);
+        let entry = self.reporting.platform.directory().group(group);
+        let view = entry.as_ref().map(|entry| entry.view());
+        let state = view.as_ref().and_then(|view| view.state.as_deref());
+        let neighbour = |group| {
+            let view = self.reporting.platform.directory().group(group)?.view();
+            Some(view.state.as_deref()?.region.clone())
+        };
+        match order(response, state.map(|state| &state.region), neighbour) {
+            Ok(None) => {}
+            Ok(Some(order)) => {
+                let now = self.reporting.platform.now();
+                self.ordered.insert(group, now);
+                self.carry_out(order);
+            }
+            Err(NotCarriedOut::HeartbeatRefused(reason)) => {
+                tracing::debug!(%group, "placement refused a heartbeat: {reason}");
+            }
+            Err(reason) => tracing::warn!(%group, "an order cannot be carried out: {reason}"),
+        }
+    }
+
+    fn carry_out(&self, order: Order) {
+        let Order { group, task } = order;
+        match task {
+            Task::Admin(action) => self.administer(group, action),
+            Task::Split { epoch, places } => self.split(group, epoch, places),
+        }
+    }
+
+    fn split(&self, group: GroupId, epoch: RegionEpoch, places: Places) {
+        let splitter = Arc::clone(&self.reporting.splitter);
+        let split = async move {
+            let split = splitter.split(group, Some(epoch), places, SplitReason::Admin);
+            if let Err(problem) = split.await {
+                splitter.complain(group, &problem);
+                splitter.refuse_order(group, &problem);
+            }
+        };
+        self.reporting.platform.spawn("split", Box::pin(split));
+    }
+
+    fn administer(&self, group: GroupId, action: AdminAction) {
+        let Reporting {
+            platform,
+            changed_regions,
+            ..
+        } = &self.reporting;
+        let deadline = platform.now() + self.reporting.intervals.order_time_max;
+        let (node, changed_regions) = (Arc::clone(platform), Arc::clone(changed_regions));
+        let order = async move {
+            let what = describe(&action);
+            match node.admin(group, action, deadline).await {
+                Outcome::Ok(_) => tracing::info!(%group, "{what}: done"),
+                Outcome::DefinitelyNot(refusal) => {
+                    tracing::debug!(%group, ?refusal, "{what}: refused");
+                }
+                Outcome::Undetermined(doubt) => {
+                    tracing::info!(%group, ?doubt, "{what}: may or may not have happened");
+                }
+            }
+            changed_regions.note(group);
+        };
+        platform.spawn("order", Box::pin(order));
+    }
+
+    /// Opens a region for writes once it has as many voters as placement requires (F4).
+    fn open_if_complete(&self, status: &GroupStatus) {
+        let Some(wanted) = self.reporting.told.wanted_replicas() else {
+            return;
+        };
+        let Some(state) = status
+            .state
+            .as_ref()
+            .filter(|state| may_open(state, wanted))
+        else {
+            return;
+        };
+        let action = AdminAction::Command {
+            epoch: state.region.epoch,
+            command: AdminCommand::Open,
+        };
+        self.administer(state.region.id, action);
+    }
+}
+
+fn may_open(state: &RegionState, wanted_replicas: u32) -> bool {
+    let voters = state
+        .region
+        .peers
+        .iter()
+        .filter(|peer| peer.role == PeerRole::Voter);
+    !state.open && voters.count() >= wanted_replicas as usize
+}
+
+fn is_under_way(status: &GroupStatus) -> bool {
+    let changing = status.state.as_ref().is_some_and(|state| {
+        let peers = &state.region.peers;
+        let is_frozen = state.merges.freeze().is_some();
+        !state.open || is_frozen || peers.iter().any(|peer| peer.role != PeerRole::Voter)
+    });
+    changing || !status.pending_peers.is_empty()
+}
+
+/// Builds a leader's heartbeat, or returns `None` if the leader is no longer a member of the
+/// region. A peer that has been silent for `down_after` is reported as down.
+fn heartbeat(
+    status: &GroupStatus,
+    region: &Region,
+    down_after: Duration,
+) -> Option<pdpb::RegionHeartbeatRequest> {
+    let leader = region.peer(status.peer.id)?;
+    let member = |id: &PeerId| region.peer(*id).map(peer_to_proto);
+    let down = status
+        .silent
+        .iter()
+        .filter(|(_, silent)| *silent >= down_after);
+    let down = down.filter_map(|(id, silent)| {
+        Some(pdpb::PeerStats {
+            peer: Some(member(id)?),
+            down_seconds: silent.as_secs(),
+        })
+    });
+    Some(pdpb::RegionHeartbeatRequest {
+        region: region_to_proto(region, Asker::Stored),
+        leader: Some(peer_to_proto(leader)),
+        down_peers: down.collect(),
+        pending_peers: status
+            .pending_peers
+            .iter()
+            .filter_map(member)
+            .collect::<Vec<metapb::Peer>>(),
+        term: status.raft.hard_state.term.0,
+        ..pdpb::RegionHeartbeatRequest::default()
+    })
+}
+
+fn describe(action: &AdminAction) -> String {
+    match action {
+        AdminAction::TransferLeader { to: Some(to) } => format!("hand leadership to peer {to}"),
+        AdminAction::TransferLeader { to: None } => "hand leadership to any peer".to_owned(),
+        AdminAction::ChangePeers { changes, .. } => format!("{changes:?}"),
+        AdminAction::Split { keys, .. } => format!("split into {} parts", keys.len() + 1),
+        AdminAction::Merge { target, .. } => format!("merge into region {}", target.id),
+        AdminAction::Command { command, .. } => format!("{command:?}"),
+    }
+}

@@ -1,0 +1,204 @@
+//! The heartbeat of the store.
+
+use std::time::Duration;
+
+use tinykv_command::value::PlacementTime;
+use tinykv_node::metrics::slowness::Slowness;
+use tinykv_node::transport::Unreachable;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_proto::pdpb::{self, ErrorType};
+use tinykv_raft::{GroupId, PeerId};
+
+use super::flows::{Interval, Telling};
+use super::tombstones::{self, Turn};
+use super::{Reporting, version};
+use crate::context::placement::{CallError, directory_failure};
+use crate::regions::load_split::watch::Thresholds;
+
+/// Interval between heartbeats, unless placement requests another.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval placement may ask for.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Maximum number of unreachable stores reported in one heartbeat.
+const UNREACHABLE_MAX: usize = 32;
+
+/// Sends heartbeats until the store stops. The last one announces the shutdown.
+///
+/// Besides its statistics, a heartbeat carries this store's split thresholds, so that placement
+/// does not merge regions that would be split again.
+pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
+    let platform = reporting.platform.as_ref();
+    let started = platform.env().wall_clock();
+    let mut interval = INTERVAL.min(reporting.intervals.store_heartbeat_max);
+    let mut telling = Telling::default();
+    let mut slowness = Slowness::default();
+    let mut turn = Turn::default();
+    let mut wants_presence = false;
+    loop {
+        let (flow, now) = (reporting.flows.total(), platform.now());
+        let told = telling.tell(flow, now);
+        let mut stats = stats(&reporting, started, told);
+        stats.slow_score = slowness.look(platform.latencies(), now);
+        let removed = platform.tombstones(turn.above(), tombstones::TOLD_MAX);
+        let removed = removed.await;
+        turn.pass(&removed);
+        let presence = match wants_presence {
+            true => platform.presence().await.map(|presence| presence.0),
+            false => None,
+        };
+        let heartbeat = pdpb::StoreHeartbeatRequest {
+            header: None,
+            stats: Some(stats),
+            unreachable_stores: unreachable(platform.unreachable()),
+            region_split_size: split_size,
+            region_split_qps: by_load.requests_per_s,
+            region_split_flow: by_load.bytes_per_s,
+            is_out_of_space: platform.is_out_of_space(),
+            disk_bytes: platform.env().total_space(&reporting.data_dir).unwrap_or(0),
+            maintenance_failure: platform.maintenance_failure().unwrap_or_default(),
+            stalled_ms: platform.stalled_for().map(|time| time.as_millis() as u64),
+            tombstones: tombstones::to_proto(&removed),
+            presence,
+            cluster_version_max: CLUSTER_VERSION_MAX,
+            cluster_version_required: reporting.told.record.versions().required,
+            time_ms: reporting.clock.at(now).0,
+            cleared: reporting.told.cleared_here().0,
+            read_from_ms: reporting.long_reads.earliest_ms(now),
+        };
+        let answer = platform.store_heartbeat(heartbeat).await;
+        if answer.is_ok() && (told.is_some() || telling.is_new()) {
+            telling.note(flow, now);
+        }
+        reporting.told.set_placement_hears(answer.is_ok());
+        match answer {
+            Ok(answer) => {
+                wants_presence = answer.wants_presence;
+                interval = hear(&reporting, &answer);
+                if version::follow(&reporting, &answer).await {
+                    interval = INTERVAL_MIN;
+                }
+            }
+            Err(error) if is_final(&error) => {
+                let failure = directory_failure(error, &reporting.data_dir);
+                reporting.fatal.report(failure);
+                return;
+            }
+            Err(error) => tracing::debug!("the store's heartbeat failed: {error}"),
+        }
+        if reporting.stop.is_requested() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = reporting.stop.requested() => {}
+            () = platform.sleep(interval) => {}
+        }
+    }
+}
+
+/// Converts unreachable stores for a heartbeat, longest outage first.
+fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
+    stores.sort_by_key(|it| std::cmp::Reverse(it.lasting));
+    let told = stores.into_iter().take(UNREACHABLE_MAX);
+    let told = told.map(|it| pdpb::UnreachableStore {
+        store_id: it.store.0,
+        address: it.address,
+        for_ms: u64::try_from(it.lasting.as_millis()).unwrap_or(u64::MAX),
+        reason: it.reason,
+    });
+    told.collect()
+}
+
+/// Returns whether an error means that this process must stop: it runs on a copy of a directory
+/// that has since been started elsewhere, it was removed from the cluster, or placement belongs to
+/// another cluster (D9).
+fn is_final(error: &CallError) -> bool {
+    match error {
+        CallError::OtherCluster { .. } => true,
+        CallError::Refused { kind, .. } => {
+            matches!(kind, ErrorType::Unknown | ErrorType::StoreTombstone)
+        }
+        _ => false,
+    }
+}
+
+/// Applies a heartbeat response, and returns the time until the next heartbeat.
+fn hear(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
+    let time = PlacementTime(answer.time_ms);
+    reporting.clock.observe(time, reporting.platform.now());
+    let before = reporting.told.wanted_replicas();
+    reporting.told.set_wanted_replicas(answer.wanted_replicas);
+    if reporting.told.wanted_replicas() != before {
+        // Regions that wait for their replica count may have reached it.
+        for entry in reporting.platform.directory().all() {
+            reporting.changed_regions.note(entry.group());
+        }
+    }
+    reporting
+        .told
+        .set_history(answer.safe_point, answer.cleared);
+    for removed in &answer.forgotten {
+        let (group, peer) = (GroupId(removed.region_id), PeerId(removed.peer_id));
+        reporting.platform.forget_tombstone(group, peer);
+    }
+    let interval = match answer.interval_ms {
+        0 => INTERVAL,
+        ms => Duration::from_millis(u64::from(ms)),
+    };
+    interval.clamp(INTERVAL_MIN, reporting.intervals.store_heartbeat_max)
+}
+
+fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pdpb::StoreStats {
+    let platform = reporting.platform.as_ref();
+    let statistics = platform.lsm().statistics();
+    let used: u64 = statistics.levels.iter().map(|level| level.bytes).sum();
+    let available = platform
+        .env()
+        .available_space(&reporting.data_dir)
+        .unwrap_or_else(|error| {
+            tracing::debug!("cannot determine the free space: {error}");
+            0
+        });
+    let flow = told.map(|told| told.flow).unwrap_or_default();
+    let count = u32::try_from(platform.directory().all().len()).unwrap_or(u32::MAX);
+    pdpb::StoreStats {
+        store_id: reporting.store.0,
+        capacity: used + available,
+        available,
+        used_size: used,
+        region_count: count,
+        start_time: u32::try_from(started.as_secs()).unwrap_or(u32::MAX),
+        is_busy: platform.disk_is_low(),
+        bytes_written: flow.bytes_written,
+        keys_written: flow.keys_written,
+        bytes_read: flow.bytes_read,
+        keys_read: flow.keys_read,
+        interval: told.map(|told| told.to_proto(platform.env().wall_clock())),
+        damaged_regions_id: reporting.changed_regions.damaged(),
+        is_stopping: reporting.stop.is_requested(),
+        ..pdpb::StoreStats::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_must_not_go_on_stops() {
+        let refused = |kind| CallError::Refused {
+            kind,
+            message: String::new(),
+        };
+        assert!(is_final(&refused(ErrorType::Unknown)));
+        assert!(is_final(&refused(ErrorType::StoreTombstone)));
+        // The store keeps serving if placement has lost its state or does not know the store yet.
+        assert!(!is_final(&refused(ErrorType::EntryNotFound)));
+        assert!(!is_final(&refused(ErrorType::NotBootstrapped)));
+        assert!(!is_final(&CallError::Unreachable {
+            addresses: String::new(),
+            reason: String::new(),
+        }));
+    }
+}

@@ -1,0 +1,259 @@
+//! Serves client calls.
+//!
+//! [`Calls`] executes them. `read` and `write` hold the common read and write paths, `raw` and
+//! `percolator` the operations on raw and transactional keys, and `timestamps` the handling of
+//! transaction timestamps. On top of that, each request has one implementation of `call::Call` that
+//! turns its fields into its response: TiKV's in `tikv_calls` and `percolator_calls`, TinyKV's own
+//! in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, and `batch`
+//! is TiKV's stream of many calls. `check` is the service of a [`crate::regions::consistency::Checker`]. `backup`
+//! exports regions to files and restores them.
+
+pub(crate) mod access;
+pub(crate) mod activity;
+pub mod admission;
+pub(crate) mod blocked;
+pub(crate) mod call;
+pub mod convert;
+pub(crate) mod deadline;
+pub(crate) mod error_fields;
+pub(crate) mod load;
+pub mod lock_waits;
+pub(crate) mod metrics;
+pub mod outcome;
+pub(crate) mod read;
+pub mod routing;
+pub(crate) mod write;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use activity::Activity;
+use admission::Admission;
+use lock_waits::LockWaits;
+use prometheus_client::registry::Registry;
+use routing::{RegionError, Target, without_dead_leader};
+use tinykv_keys::Asker;
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::read::Unanswered;
+use tinykv_process::memory::{Memory, Shares};
+use tinykv_process::process::Stop;
+use tinykv_process::security::Session;
+use tinykv_proto::errorpb;
+use tinykv_replica::{Refusal, StoreId};
+use tonic::Status;
+
+use crate::backup;
+use crate::context::clock::PlacementClock;
+use crate::context::long_reads::LongReads;
+use crate::context::platform::Platform;
+use crate::mvcc::commits::OpenCommits;
+use crate::mvcc::timestamps::Timestamps;
+use crate::process::{tikv_grpc, tinykv_grpc};
+use crate::regions::reporting::{Reporting, Told as Reported};
+use crate::regions::splitting::Splitter;
+use metrics::{Ended, Figures, Kind};
+
+/// Executes client calls. Cheap to clone.
+#[derive(Clone)]
+pub struct Calls {
+    pub(crate) shared: Arc<Shared>,
+    /// The caller whose grants apply, or `None` for the store itself.
+    pub(crate) session: Option<Session>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) store: StoreId,
+    /// The platform. Tasks spawned on it continue after their client disconnects.
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) clock: Arc<PlacementClock>,
+    pub(crate) admission: Admission,
+    /// The signal that ends the streams of calls.
+    pub(crate) stop: Stop,
+    pub(crate) splitter: Arc<Splitter>,
+    /// The state received from placement, including the cluster version in force.
+    pub(crate) told: Arc<Reported>,
+    pub(crate) commits: Arc<OpenCommits>,
+    pub(crate) timestamps: Timestamps,
+    pub(crate) lock_waits: Arc<LockWaits>,
+    pub(crate) blocked: blocked::Blocked,
+    pub(crate) moments: backup::Moments,
+    pub(crate) long_reads: Arc<LongReads>,
+    pub(crate) figures: Figures,
+    /// The recorder of calls. It is not set in the simulator.
+    pub(crate) activity: OnceLock<Arc<Activity>>,
+    /// See [`Shares::message_bytes_max`].
+    pub(crate) message_bytes_max: usize,
+}
+
+/// The reason a call failed.
+#[derive(Debug)]
+pub enum Failed {
+    /// This store cannot serve the call at present.
+    Region(RegionError),
+    /// The request is invalid, regardless of the store and the time.
+    Refused(Refused),
+    /// A backup's location, or a file in it, cannot be used.
+    Backup(tinykv_backup::Error),
+    /// The engine failed to read. This needs an operator's attention.
+    Broken(String),
+}
+
+impl From<RegionError> for Failed {
+    fn from(error: RegionError) -> Failed {
+        Failed::Region(error)
+    }
+}
+
+impl From<Refused> for Failed {
+    fn from(refused: Refused) -> Failed {
+        Failed::Refused(refused)
+    }
+}
+
+/// A failure as it appears in a response: an optional region error and an error text.
+pub struct Told {
+    pub(crate) region_error: Option<errorpb::Error>,
+    pub(crate) text: String,
+}
+
+impl Failed {
+    /// Returns a short description that contains no key, for logs and the timeline.
+    pub(crate) fn summary(&self) -> &'static str {
+        match self {
+            Failed::Refused(_) | Failed::Backup(_) => "a bad request",
+            Failed::Broken(_) => "damaged data",
+            Failed::Region(error) => match error {
+                RegionError::StoreNotMatch { .. }
+                | RegionError::RegionNotFound { .. }
+                | RegionError::PeerMismatch { .. } => "the peer is not on this store",
+                RegionError::StaleCommand => "a stale command",
+                RegionError::NotLeader { .. } => "this store does not lead",
+                RegionError::EpochNotMatch { .. } | RegionError::KeyNotInRegion { .. } => {
+                    "the client's route is outdated"
+                }
+                RegionError::NotOpen { .. } => "the region waits for its first replicas",
+                RegionError::DiskFull { .. } => "the disk is full",
+                RegionError::Undetermined { .. } => "the outcome is undetermined",
+                RegionError::Busy { reason, .. } | RegionError::Refused { reason } => reason,
+            },
+        }
+    }
+
+    /// Converts the failure into a region error and, where users of older clients must see it, a
+    /// text.
+    ///
+    /// An undetermined write sets both. Clients that know `undetermined_result` use that field.
+    /// Other clients would retry a region error without a known field, but they show a text to
+    /// their user instead of retrying.
+    pub(crate) fn tell(self, asker: Asker) -> Result<Told, Status> {
+        match self {
+            Failed::Region(error) => Ok(Told {
+                text: convert::text(&error),
+                region_error: Some(convert::error_to_proto(&error, asker)),
+            }),
+            Failed::Backup(tinykv_backup::Error::Outage(text)) => Err(Status::unavailable(text)),
+            Failed::Backup(error) => Ok(Told {
+                region_error: None,
+                text: error.to_string(),
+            }),
+            Failed::Refused(refused) => Ok(Told {
+                region_error: None,
+                text: refused.to_string(),
+            }),
+            Failed::Broken(reason) => Err(Status::data_loss(reason)),
+        }
+    }
+}
+
+impl Calls {
+    /// Creates the call handler for a store, sharing state with `reporting`. `stop` ends streams of
+    /// calls, which would otherwise stay open as long as their clients wish.
+    pub fn new(
+        platform: Arc<dyn Platform>,
+        reporting: &Reporting,
+        stop: Stop,
+        (shares, memory): (&Shares, Memory),
+    ) -> Calls {
+        Calls {
+            session: None,
+            shared: Arc::new(Shared {
+                store: reporting.store,
+                admission: Admission::new(platform.lsm().clone(), shares, memory),
+                platform,
+                clock: Arc::clone(&reporting.clock),
+                stop,
+                splitter: Arc::clone(&reporting.splitter),
+                told: Arc::clone(&reporting.told),
+                commits: Arc::default(),
+                blocked: blocked::Blocked::default(),
+                moments: backup::Moments::default(),
+                timestamps: Timestamps::default(),
+                lock_waits: Arc::clone(&reporting.lock_waits),
+                long_reads: Arc::clone(&reporting.long_reads),
+                figures: Figures::default(),
+                activity: OnceLock::new(),
+                message_bytes_max: shares.message_bytes_max(),
+            }),
+        }
+    }
+
+    /// Starts recording all calls in `activity`.
+    pub(crate) fn record_in(&self, activity: Activity) -> Arc<Activity> {
+        Arc::clone(self.shared.activity.get_or_init(|| Arc::new(activity)))
+    }
+
+    /// Returns the gRPC services.
+    pub fn routes(&self) -> tonic::service::Routes {
+        let mut routes = tonic::service::Routes::builder();
+        routes.add_service(tikv_grpc::server(self.clone()));
+        routes.add_service(tinykv_grpc::server(self.clone()));
+        routes.routes()
+    }
+
+    /// Registers the call metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        self.shared.figures.register(registry);
+        if let Some(activity) = self.shared.activity.get() {
+            activity.register(registry);
+        }
+    }
+
+    /// Counts a call by its outcome.
+    pub(crate) fn count<T>(&self, kind: Kind, outcome: &Result<T, Failed>) {
+        let ended = match outcome {
+            Ok(_) => Ended::Ok,
+            Err(Failed::Region(RegionError::Undetermined { .. })) => Ended::Undetermined,
+            Err(_) => Ended::DefinitelyNot,
+        };
+        self.shared.figures.count(kind, ended);
+    }
+
+    /// Converts a replica's refusal into a region error.
+    pub(crate) fn refused(&self, refusal: Refusal, target: &Target) -> RegionError {
+        self.sure(outcome::refused(refusal, target))
+    }
+
+    /// Removes an error's leader hint if that leader is unreachable from here, and so possibly
+    /// dead.
+    pub(crate) fn sure(&self, error: RegionError) -> RegionError {
+        without_dead_leader(error, |store| self.shared.platform.is_connected(store))
+    }
+
+    /// Returns the monotonic time at which the client stops waiting.
+    pub(crate) fn deadline(&self, patience: Duration) -> Duration {
+        self.shared.platform.now() + patience
+    }
+}
+
+impl From<Unanswered> for Failed {
+    fn from(unanswered: Unanswered) -> Failed {
+        if let Some(error) = outcome::unread(&unanswered) {
+            return Failed::Region(error);
+        }
+        match unanswered {
+            Unanswered::TooLong => Failed::Refused(Refused::AnswerTooLong),
+            Unanswered::BelowSafePoint => Failed::Refused(Refused::BelowSafePoint),
+            other => Failed::Broken(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The keys that each request accesses, and the access level that its caller needs on them. Every
+//! request needs an entry here, because [`Call`](super::call::Call) requires one.
+
+use std::iter::once;
+
+use bytes::Bytes;
+use tinykv_access::Family::{self, Transactional};
+use tinykv_access::Grant;
+use tinykv_access::Level::{self, Admin, Read, Write};
+use tinykv_machine::space::Space;
+use tinykv_process::security::{Denial, Session};
+use tinykv_proto::{backup, kvrpcpb as pb, store};
+use tonic::Request;
+
+use super::{Calls, convert};
+use crate::raw::steps;
+use crate::raw::tikv_calls::{bounded, order};
+
+/// A request whose caller can be authorized before anything is read or proposed.
+pub trait Guarded {
+    /// The request's name in the audit log.
+    const NAME: &'static str;
+
+    /// Refuses a caller that lacks a grant.
+    fn check(&self, session: &Session) -> Result<(), Denial>;
+}
+
+impl Calls {
+    /// Returns a handle that acts on behalf of the request's caller. Only the store's own requests
+    /// have no caller.
+    pub(crate) fn on_behalf_of<T>(&self, request: &mut Request<T>) -> Calls {
+        Calls {
+            shared: self.shared.clone(),
+            session: request.extensions_mut().remove(),
+        }
+    }
+
+    pub(crate) fn authorize<G: Guarded>(&self, request: &G) -> Result<(), Denial> {
+        match &self.session {
+            Some(session) if !session.guard().is_open() => request
+                .check(session)
+                .map_err(|denial| session.refused(G::NAME, denial)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the caller has `level` access to a transactional key that its request does
+    /// not name.
+    pub(crate) fn may(&self, level: Level, key: &[u8]) -> bool {
+        self.session
+            .iter()
+            .all(|it| it.check_keys(level, Transactional, [key]).is_ok())
+    }
+}
+
+/// A caller, and the key family of its request.
+struct Needs<'a>(&'a Session, Family);
+
+impl Needs<'_> {
+    fn keys<'k>(
+        &self,
+        level: Level,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+    ) -> Result<(), Denial> {
+        self.0.check_keys(level, self.1, keys)
+    }
+
+    fn range(&self, level: Level, lower: &[u8], upper: &[u8]) -> Result<(), Denial> {
+        self.0.check_range(level, self.1, lower, upper)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Result<(), Denial> {
+        match is_reverse {
+            false => self.range(Read, start, end),
+            true => self.range(Read, end, start),
+        }
+    }
+
+    /// Authorizes a transaction's reads and writes. An undecodable command is refused later, as
+    /// malformed.
+    fn transaction(&self, command: &Bytes) -> Result<(), Denial> {
+        steps::decode(command).map_or(self.0.check_known(), |transaction| {
+            self.keys(Read, transaction.keys())?;
+            self.keys(
+                Write,
+                transaction
+                    .steps
+                    .iter()
+                    .flat_map(|step| step.written_keys()),
+            )
+        })
+    }
+}
+
+fn raw(context: Option<&pb::Context>) -> Family {
+    match convert::space(context) {
+        Ok(Space::Keyspace) => Family::KeyspaceRaw,
+        Ok(Space::Plain) | Err(_) => Family::Raw,
+    }
+}
+
+fn transactional(_: Option<&pb::Context>) -> Family {
+    Transactional
+}
+
+fn keys_of(mutations: &[pb::Mutation]) -> impl Iterator<Item = &Bytes> {
+    mutations.iter().map(|mutation| &mutation.key)
+}
+
+/// Implements `Guarded` for requests. A macro is needed because the messages share fields but no
+/// type.
+macro_rules! guarded {
+    ($family:ident, |$it:ident, $needs:ident| $($package:ident::$request:ident => $check:expr,)*) => {$(
+        impl Guarded for $package::$request {
+            const NAME: &'static str = stringify!($request);
+
+            fn check(&self, session: &Session) -> Result<(), Denial> {
+                let $it = self;
+                let $needs = Needs(session, $family($it.context.as_ref()));
+                $check
+            }
+        }
+    )*};
+}
+
+guarded! { raw, |it, needs|
+    pb::RawGetRequest => needs.keys(Read, [&it.key]),
+    pb::RawGetKeyTtlRequest => needs.keys(Read, [&it.key]),
+    pb::RawBatchGetRequest => needs.keys(Read, &it.keys),
+    pb::RawScanRequest => needs.scan(&it.start_key, &it.end_key, it.reverse),
+    pb::RawBatchScanRequest => bounded(&it.ranges, order(it.reverse))
+        .iter()
+        .try_for_each(|range| needs.scan(&range.start_key, &range.end_key, it.reverse)),
+    pb::RawChecksumRequest => it.ranges
+        .iter()
+        .try_for_each(|range| needs.range(Read, &range.start_key, &range.end_key)),
+    pb::RawPutRequest => needs.keys(Write, [&it.key]),
+    pb::RawBatchPutRequest => needs.keys(Write, it.pairs.iter().map(|pair| &pair.key)),
+    pb::RawDeleteRequest => needs.keys(Write, [&it.key]),
+    pb::RawBatchDeleteRequest => needs.keys(Write, &it.keys),
+    pb::RawDeleteRangeRequest => needs.range(Write, &it.start_key, &it.end_key),
+    pb::RawCasRequest => needs.keys(Write, [&it.key]),
+    store::RawCountRequest => needs.range(Read, &it.start_key, &it.end_key),
+    store::RawGetExpiryRequest => needs.keys(Read, [&it.key]),
+    store::RawIncrementRequest => needs.keys(Write, [&it.key]),
+    store::RawAppendRequest => needs.keys(Write, [&it.key]),
+    store::RawPutIfRequest => needs.keys(Write, [&it.key]),
+    store::RawRemoveRequest => needs.keys(Write, &it.keys),
+    store::RawExpireRequest => needs.keys(Write, [&it.key]),
+    store::RawTransactRequest => match it.has_keyspaces {
+        true => Needs(needs.0, Family::KeyspaceRaw).transaction(&it.command),
+        false => needs.transaction(&it.command),
+    },
+    store::RawWriteRequest => needs
+        .keys(Write, it.mutations.iter().map(|mutation| &mutation.key))
+        .and_then(|()| needs.transaction(&it.command)),
+    store::RawLockingRequest => needs.0.check_process(),
+    backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
+    backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
+}
+
+guarded! { transactional, |it, needs|
+    pb::GetRequest => needs.keys(Read, [&it.key]),
+    pb::BatchGetRequest => needs.keys(Read, &it.keys),
+    pb::ScanRequest => needs.scan(&it.start_key, &it.end_key, it.reverse),
+    pb::ScanLockRequest => needs.range(Read, &it.start_key, &it.end_key),
+    // The caller also needs access to the keys that a lock names, because stores act on them with
+    // their own rights.
+    pb::PrewriteRequest => needs
+        .keys(Write, keys_of(&it.mutations).chain(once(&it.primary_lock)).chain(&it.secondaries)),
+    pb::PessimisticLockRequest => needs.keys(Write, keys_of(&it.mutations).chain(once(&it.primary_lock))),
+    pb::CommitRequest => needs.keys(Write, &it.keys),
+    pb::BatchRollbackRequest => needs.keys(Write, &it.keys),
+    pb::PessimisticRollbackRequest => needs.keys(Write, &it.keys),
+    pb::TxnHeartBeatRequest => needs.keys(Write, [&it.primary_lock]),
+    pb::CheckSecondaryLocksRequest => needs.keys(Write, &it.keys),
+    pb::DeleteRangeRequest => needs.range(Write, &it.start_key, &it.end_key),
+    pb::UnsafeDestroyRangeRequest => needs.range(Admin, &it.start_key, &it.end_key),
+    // A reader must be able to resolve locks, whose primary keys may be anywhere. `resolve` does
+    // not trust the outcome that such a caller claims.
+    pb::ResolveLockRequest => needs.keys(Read, &it.keys),
+    pb::CheckTxnStatusRequest => needs.0.check_known(),
+    pb::CleanupRequest => needs.0.check_known(),
+}

@@ -1,0 +1,191 @@
+//! Admission control for proposals, based on a byte budget, engine pressure and free disk space.
+//!
+//! All checks run before a command is proposed, so a refusal means "definitely not applied".
+//! Requests wait out brief shortages here, because several clients pass a busy error straight to
+//! their user. Longer shortages cause a refusal with a retry hint (F2, D8). Gradual throttling well
+//! below the engine's limit is the node's responsibility.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tinykv_command::transaction::Change;
+use tinykv_command::{Operation, Percolator};
+use tinykv_lsm::{Lsm, Pressure, PressureCause};
+use tinykv_machine::limits::COMMAND_BYTES_MAX;
+use tinykv_process::memory::{Memory, Room, Shares};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::routing::RegionError;
+use crate::context::platform::PlatformFuture;
+
+/// Fixed cost of a command in bytes, added to its length.
+const COMMAND_OVERHEAD: usize = 512;
+
+/// Size of one unit of the budget, in bytes.
+const UNIT: usize = 1 << 10;
+
+/// Maximum time a command waits for admission.
+const WAIT_MAX: Duration = Duration::from_millis(800);
+
+/// Interval at which the engine's pressure is polled while it admits no writes.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Retry delay suggested in a refusal.
+const COME_BACK: Duration = Duration::from_millis(200);
+
+/// The reason reported when a request is refused for lack of memory.
+const MEMORY_IS_SHORT: &str = "the store is short of memory";
+
+/// Admission control for a store's commands and reads.
+#[derive(Debug)]
+pub struct Admission {
+    lsm: Lsm,
+    /// The unused part of [`Shares::commands`].
+    budget: Arc<Semaphore>,
+    memory: Memory,
+}
+
+/// A reservation of budget and memory, held while a command is in flight.
+#[derive(Debug)]
+pub struct Permit {
+    _budget: OwnedSemaphorePermit,
+    _room: Room,
+}
+
+impl Admission {
+    /// Creates an admission controller with its full budget available.
+    pub fn new(lsm: Lsm, shares: &Shares, memory: Memory) -> Admission {
+        let units = usize::try_from(shares.commands).unwrap_or(usize::MAX) / UNIT;
+        Admission {
+            lsm,
+            budget: Arc::new(Semaphore::new(units.min(Semaphore::MAX_PERMITS))),
+            memory,
+        }
+    }
+
+    /// Waits while memory is short. The wait is bounded, so the caller always makes progress.
+    pub async fn wait_for_memory(&self) {
+        self.memory.settled(WAIT_MAX).await;
+    }
+
+    /// Waits up to `patience` for enough memory to serve a read.
+    pub async fn admit_read(&self, patience: Duration) -> Result<Room, RegionError> {
+        self.room(None, patience).await
+    }
+
+    async fn room(&self, bytes: Option<usize>, patience: Duration) -> Result<Room, RegionError> {
+        let room = self.memory.room(bytes, patience.min(WAIT_MAX)).await;
+        room.ok_or(RegionError::Busy {
+            reason: MEMORY_IS_SHORT,
+            wait: COME_BACK,
+        })
+    }
+
+    /// Waits up to `patience` until a command of `bytes` bytes may be proposed.
+    pub async fn admit<'a>(
+        &self,
+        bytes: usize,
+        patience: Duration,
+        sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
+    ) -> Result<Permit, RegionError> {
+        debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
+        let units = (bytes + COMMAND_OVERHEAD).div_ceil(UNIT);
+        let units = u32::try_from(units).expect("commands are limited");
+        let admitted = async {
+            while self.lsm.pressure().fraction >= 1.0 {
+                sleep(LOOK_INTERVAL).await;
+            }
+            let permit = Arc::clone(&self.budget).acquire_many_owned(units).await;
+            permit.expect("the budget is never closed")
+        };
+        let room = self.room(Some(bytes), patience).await?;
+        tokio::select! {
+            biased;
+            permit = admitted => Ok(Permit {
+                _budget: permit,
+                _room: room,
+            }),
+            () = sleep(patience.min(WAIT_MAX)) => Err(RegionError::Busy {
+                reason: shortage(self.lsm.pressure()),
+                wait: COME_BACK,
+            }),
+        }
+    }
+}
+
+/// Returns whether an operation may be proposed while the disk is nearly full. Operations that free
+/// space are allowed.
+pub fn frees_space(operation: &Operation) -> bool {
+    match operation {
+        Operation::Put(_)
+        | Operation::BatchPut(_)
+        | Operation::Ingest(_)
+        | Operation::IngestNew(_)
+        | Operation::CompareAndSwap { .. }
+        | Operation::Increment { .. }
+        | Operation::Append { .. }
+        | Operation::PutIf { .. }
+        | Operation::Expire { .. } => false,
+        Operation::AdvanceTime
+        | Operation::RaiseSafePoint(_)
+        | Operation::DropBodies(_)
+        | Operation::Destroy { .. }
+        | Operation::Delete { .. }
+        | Operation::BatchDelete { .. }
+        | Operation::Remove { .. }
+        | Operation::DeleteRange { .. } => true,
+        Operation::Transaction(transaction) => {
+            let mut steps = transaction.steps.iter();
+            steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
+        }
+        // Commands that end a transaction are allowed, because readers wait for its locks.
+        Operation::Locking(command) => !command.acquires(),
+        Operation::Percolator(command) => {
+            !matches!(command, Percolator::Prewrite(_) | Percolator::LockKeys(_))
+        }
+    }
+}
+
+fn shortage(pressure: Pressure) -> &'static str {
+    match pressure.cause {
+        PressureCause::None => "too many bytes are being written to this store",
+        PressureCause::Memtables => "flushing to disk is behind",
+        PressureCause::LevelZero | PressureCause::Debt => "compaction is behind",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_env::OsEnv;
+    use tinykv_lsm::LsmOptions;
+
+    use super::*;
+
+    fn sleep(time: Duration) -> PlatformFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(time))
+    }
+
+    #[tokio::test]
+    async fn the_budget_is_given_back_and_nobody_waits_past_patience() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("open");
+        let shares = Shares::of(1 << 30);
+        let admission = Admission::new(lsm, &shares, Memory::new(&shares));
+        let large = COMMAND_BYTES_MAX;
+        let patience = Duration::from_secs(10);
+        let mut permits = Vec::new();
+        for _ in 0..shares.commands as usize / (large + COMMAND_OVERHEAD) {
+            permits.push(admission.admit(large, patience, sleep).await.expect("room"));
+        }
+        let refused = admission
+            .admit(large, Duration::from_millis(5), sleep)
+            .await;
+        let refused = refused.expect_err("no room");
+        assert!(matches!(refused, RegionError::Busy { .. }), "{refused:?}");
+        permits.pop();
+        admission
+            .admit(large, patience, sleep)
+            .await
+            .expect("room again");
+    }
+}

@@ -1,0 +1,233 @@
+//! The handling of one call, from its request message to its response message.
+//!
+//! Each request is decoded, planned, executed and answered in one place, its [`Call::carry_out`].
+//! If that fails, [`Calls::respond`] builds the response from the failure, as `error_fields`
+//! describes.
+
+use std::future::Future;
+use std::time::Duration;
+
+use tinykv_keys::Asker;
+use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::space::Space;
+use tinykv_proto::kvrpcpb::Context;
+use tinykv_proto::{backup, kvrpcpb as pb, store};
+use tinykv_raft::GroupId;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::access::Guarded;
+use super::activity::Served;
+use super::routing::Target;
+use super::{Calls, Failed, Told, convert, deadline};
+
+/// A request message, with its routing context and a response type that can carry a failure.
+pub trait Message {
+    /// The response message.
+    type Response: From<Told>;
+
+    /// Returns the request's context, which names the region and the API version of its keys.
+    fn context(&self) -> Option<&Context>;
+
+    /// Returns the form in which the client sees region bounds. It is defined even for a refused
+    /// request.
+    fn asker(&self) -> Asker {
+        convert::space(self.context())
+            .unwrap_or(Space::Plain)
+            .asker()
+    }
+}
+
+/// A request that the store serves.
+pub trait Call: Message + Guarded {
+    /// Whether the call is recorded in the latencies and the slow log.
+    const IS_TIMED: bool = true;
+
+    /// Whether the call's latency is recorded as that of a read.
+    const IS_READ: bool = false;
+
+    /// Executes the request.
+    fn carry_out(
+        self,
+        calls: &Calls,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Self::Response, Failed>> + Send;
+}
+
+impl Calls {
+    /// Serves a unary gRPC call.
+    pub(crate) async fn serve<C: Call>(
+        &self,
+        mut request: Request<C>,
+    ) -> Result<Response<C::Response>, Status> {
+        let execution_ms = execution_ms(request.get_ref().context());
+        let patience = deadline::patience(request.metadata(), execution_ms);
+        let deadline = self.deadline(patience);
+        let calls = self.on_behalf_of(&mut request);
+        let response = calls.respond(request.into_inner(), deadline).await;
+        response.map(Response::new)
+    }
+
+    /// Serves a call that has no gRPC metadata.
+    ///
+    /// # Errors
+    /// Returns a status for a failure that the response cannot carry, such as unreadable data.
+    pub async fn answer<C: Call>(&self, call: C) -> Result<C::Response, Status> {
+        // Without metadata, only the context can supply the client's timeout.
+        let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
+        self.respond(call, self.deadline(patience)).await
+    }
+
+    /// Authorizes and executes a call, and builds the response from its result or its failure.
+    pub(crate) async fn respond<C: Call>(
+        &self,
+        call: C,
+        deadline: Duration,
+    ) -> Result<C::Response, Status> {
+        self.authorize(&call)?;
+        let asker = call.asker();
+        let (id, region) = call
+            .context()
+            .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
+        let platform = &self.shared.platform;
+        let mut served = self
+            .shared
+            .activity
+            .get()
+            .filter(|_| C::IS_TIMED)
+            .map(|activity| Served {
+                activity,
+                env: platform.env(),
+                session: self.session.as_ref(),
+                name: C::NAME,
+                is_read: C::IS_READ,
+                id,
+                region,
+                begun: platform.now(),
+                failure: Some("the client has hung up"),
+            });
+        let outcome = call.carry_out(self, deadline).await;
+        if let Some(served) = &mut served {
+            served.failure = outcome.as_ref().err().map(Failed::summary);
+        }
+        outcome.or_else(|failed| {
+            if platform.directory().group(region).is_some() {
+                platform.directory().timeline().record(
+                    region,
+                    "refusal",
+                    failed.summary(),
+                    platform.now(),
+                );
+            }
+            failed.tell(asker).map(C::Response::from)
+        })
+    }
+}
+
+/// Returns the timeout in a request's context in milliseconds, or 0 if it has none.
+pub(crate) fn execution_ms(context: Option<&Context>) -> u64 {
+    context.map_or(0, |context| context.max_execution_duration_ms)
+}
+
+/// A call's target region, key space and deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Destination {
+    pub(crate) target: Target,
+    pub(crate) space: Space,
+    pub(crate) deadline: Duration,
+}
+
+impl Destination {
+    pub(crate) fn new(
+        context: Option<&Context>,
+        column_family: &str,
+        deadline: Duration,
+    ) -> Result<Destination, Refused> {
+        limits::check_column_family(column_family)?;
+        Ok(Destination {
+            target: convert::target(context),
+            space: convert::space(context)?,
+            deadline,
+        })
+    }
+}
+
+/// Implements `Message` for requests. A macro is needed because the messages share fields but no
+/// type.
+macro_rules! messages {
+    ($($package:ident::$request:ident => $response:ident),* $(,)?) => {
+        $(impl Message for $package::$request {
+            type Response = $package::$response;
+
+            fn context(&self) -> Option<&Context> {
+                self.context.as_ref()
+            }
+        })*
+    };
+}
+
+messages!(
+    pb::RawGetRequest => RawGetResponse,
+    pb::RawBatchGetRequest => RawBatchGetResponse,
+    pb::RawPutRequest => RawPutResponse,
+    pb::RawBatchPutRequest => RawBatchPutResponse,
+    pb::RawDeleteRequest => RawDeleteResponse,
+    pb::RawBatchDeleteRequest => RawBatchDeleteResponse,
+    pb::RawDeleteRangeRequest => RawDeleteRangeResponse,
+    pb::RawScanRequest => RawScanResponse,
+    pb::RawBatchScanRequest => RawBatchScanResponse,
+    pb::RawGetKeyTtlRequest => RawGetKeyTtlResponse,
+    pb::RawCasRequest => RawCasResponse,
+    pb::RawChecksumRequest => RawChecksumResponse,
+    store::RawCountRequest => RawCountResponse,
+    store::RawIncrementRequest => RawIncrementResponse,
+    store::RawAppendRequest => RawAppendResponse,
+    store::RawPutIfRequest => RawPutIfResponse,
+    store::RawRemoveRequest => RawRemoveResponse,
+    store::RawExpireRequest => RawExpireResponse,
+    store::RawGetExpiryRequest => RawGetExpiryResponse,
+    store::RawTransactRequest => RawTransactResponse,
+    store::RawWriteRequest => RawWriteResponse,
+    store::RawLockingRequest => RawLockingResponse,
+);
+
+/// Implements `Message` for requests on transactional keys, which are routed by their encoded form.
+macro_rules! routed_by_encoding {
+    ($package:ident: $($request:ident => $response:ident),* $(,)?) => {
+        $(impl Message for $package::$request {
+            type Response = $package::$response;
+
+            fn context(&self) -> Option<&Context> {
+                self.context.as_ref()
+            }
+
+            fn asker(&self) -> Asker {
+                Asker::Encoded
+            }
+        })*
+    };
+}
+
+routed_by_encoding!(backup:
+    ExportRegionRequest => ExportRegionResponse,
+    RestoreFileRequest => RestoreFileResponse,
+);
+
+routed_by_encoding!(pb:
+    DeleteRangeRequest => DeleteRangeResponse,
+    UnsafeDestroyRangeRequest => UnsafeDestroyRangeResponse,
+    GetRequest => GetResponse,
+    BatchGetRequest => BatchGetResponse,
+    ScanRequest => ScanResponse,
+    PrewriteRequest => PrewriteResponse,
+    CommitRequest => CommitResponse,
+    BatchRollbackRequest => BatchRollbackResponse,
+    TxnHeartBeatRequest => TxnHeartBeatResponse,
+    CheckTxnStatusRequest => CheckTxnStatusResponse,
+    CleanupRequest => CleanupResponse,
+    CheckSecondaryLocksRequest => CheckSecondaryLocksResponse,
+    ScanLockRequest => ScanLockResponse,
+    ResolveLockRequest => ResolveLockResponse,
+    PessimisticLockRequest => PessimisticLockResponse,
+    PessimisticRollbackRequest => PessimisticRollbackResponse,
+);

@@ -1,0 +1,49 @@
+//! Metrics for the number and outcomes of calls.
+
+use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+/// Counts calls by kind and outcome.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    calls: Family<Labels, Counter>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Labels {
+    call: Kind,
+    outcome: Ended,
+}
+
+/// The kind of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
+pub(crate) enum Kind {
+    /// Any call that only reads.
+    Read,
+    /// Any call that writes.
+    Write,
+}
+
+/// The outcome of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
+pub(crate) enum Ended {
+    /// The call was executed.
+    Ok,
+    /// The call was definitely not executed.
+    DefinitelyNot,
+    /// The call may or may not have been executed.
+    Undetermined,
+}
+
+impl Figures {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        let help = "Calls of clients, by what they do and how they ended";
+        registry.register("tinykv_store_calls", help, self.calls.clone());
+    }
+
+    pub(crate) fn count(&self, call: Kind, outcome: Ended) {
+        self.calls.get_or_create(&Labels { call, outcome }).inc();
+    }
+}

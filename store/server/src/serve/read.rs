@@ -1,0 +1,317 @@
+//! The read path: reads are served locally under the leader's lease, or otherwise after a confirmed
+//! read index.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tinykv_command::Operation;
+use tinykv_command::locking::Serial;
+use tinykv_command::value::PlacementTime;
+use tinykv_lsm::Snapshot;
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::regions::lease::{Lease, read_in_lease};
+use tinykv_node::regions::traffic::Traffic;
+use tinykv_replica::{Answer, Outcome, Region};
+
+use super::blocked::Waiter;
+use super::metrics::Kind;
+use super::routing::{Here, RegionError, Target, check_leader};
+use super::{Calls, Failed};
+use crate::raw::locks::published;
+
+/// Maximum number of times a read advances the region's time before it gives up. Once is enough
+/// unless more values expire meanwhile.
+const TIME_MOVES_MAX: usize = 3;
+
+/// Maximum number of regions returned to a client with a stale epoch.
+const SHOWN_REGIONS_MAX: usize = 64;
+
+/// The way a read is first attempted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum First {
+    /// From memory on the calling thread, falling back to disk if necessary.
+    Memory,
+    /// On a thread that may block on disk I/O.
+    Disk,
+}
+
+/// A snapshot, and the region for which it may be read.
+struct Granted {
+    snapshot: Snapshot,
+    region: Arc<Region>,
+    /// The serial of the latest raw lock that may have been acknowledged to its coordinator before
+    /// the snapshot was taken.
+    locked: Serial,
+}
+
+impl Calls {
+    /// Reads a region as its leader. `inside` checks that the keys are in the region, `work`
+    /// performs the read, and `count` records the result in the region's traffic.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        target: &Target,
+        deadline: Duration,
+        first: First,
+        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Clone + Send + 'static,
+        count: impl FnOnce(&T, &Traffic),
+    ) -> Result<T, Failed> {
+        let outcome = self
+            .try_read(target, deadline, first, inside, work, count)
+            .await;
+        self.count(Kind::Read, &outcome);
+        outcome
+    }
+
+    async fn try_read<T: Send + 'static>(
+        &self,
+        target: &Target,
+        deadline: Duration,
+        first: First,
+        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Clone + Send + 'static,
+        count: impl FnOnce(&T, &Traffic),
+    ) -> Result<T, Failed> {
+        let (mut time_moves, mut waiter) = (0, Waiter::default());
+        while time_moves < TIME_MOVES_MAX {
+            let patience = deadline.saturating_sub(self.shared.platform.now());
+            let room = self.shared.admission.admit_read(patience).await?;
+            let entry = self.check_here(target)?;
+            // Read this before taking the snapshot, which may contain a lock that is cleared a
+            // moment later.
+            let cleared = published(&entry).cleared;
+            let granted = self.grant(&entry, target, deadline, &inside).await?;
+            let now = self.time();
+            let may_have_locks = cleared < granted.locked && !planted(Mutant::RawLockOverlooked);
+            let work = work.clone();
+            let look = move |depth| {
+                work(&View {
+                    snapshot: &granted.snapshot,
+                    region: &granted.region,
+                    now,
+                    depth,
+                    may_have_locks,
+                })
+            };
+            let answer = self.look(first, look).await;
+            // Release the memory first, because advancing the time is a write that needs its own.
+            drop(room);
+            match answer {
+                Err(Unanswered::TimeBehind(now)) => {
+                    Box::pin(self.move_time(target, now, deadline)).await?;
+                    time_moves += 1;
+                }
+                Err(Unanswered::Blocked(blocker)) => {
+                    waiter.wait(self, target, &blocker, deadline).await?
+                }
+                Err(Unanswered::GoingDown) => {
+                    return Err(Failed::Region(RegionError::NotLeader {
+                        region: target.region,
+                        leader: None,
+                    }));
+                }
+                answer => {
+                    let answer = answer?;
+                    count(&answer, entry.traffic());
+                    return Ok(answer);
+                }
+            }
+        }
+        Err(Failed::Region(RegionError::Busy {
+            reason: "values expire faster than they can be read",
+            wait: Duration::from_millis(50),
+        }))
+    }
+
+    /// Confirms leadership by lease or read index, and returns a snapshot that may be read.
+    async fn grant(
+        &self,
+        entry: &RegionEntry,
+        target: &Target,
+        deadline: Duration,
+        inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+    ) -> Result<Granted, Failed> {
+        if let Some((snapshot, region)) = self.grant_in_lease(entry, target, inside) {
+            return Ok(Granted {
+                snapshot,
+                region,
+                locked: published(entry).locked,
+            });
+        }
+        let outcome = self
+            .shared
+            .platform
+            .read(addressed(target, deadline), target.epoch)
+            .await;
+        match outcome {
+            Outcome::Ok(Answer::Read(_)) => {}
+            Outcome::Ok(_) => unreachable!("a read is answered by a grant"),
+            Outcome::DefinitelyNot(refusal) => {
+                return Err(Failed::Region(self.refused(refusal, target)));
+            }
+            // A read has no effects, so the client can simply retry it.
+            Outcome::Undetermined(_) => {
+                return Err(Failed::Region(RegionError::NotLeader {
+                    region: target.region,
+                    leader: None,
+                }));
+            }
+        }
+        let snapshot = self.shared.platform.lsm().snapshot();
+        // Check the region as published after the snapshot was taken. Any split, merge or peer
+        // removal that changed the snapshot's data is visible here.
+        let current = self.shared.platform.directory().group(target.region);
+        let current = current.as_deref().filter(|it| std::ptr::eq(*it, entry));
+        let region = match current.and_then(here) {
+            Some(here) if here.peer == target.peer => Arc::new(here.state.region.clone()),
+            _ => {
+                return Err(Failed::Region(RegionError::RegionNotFound {
+                    region: target.region,
+                }));
+            }
+        };
+        if region.epoch.version != target.epoch.version {
+            return Err(Failed::Region(self.epoch_not_match(target, &region)));
+        }
+        inside(&region)?;
+        Ok(Granted {
+            snapshot,
+            region,
+            locked: published(entry).locked,
+        })
+    }
+
+    /// The fast path: takes a snapshot under the lease. Returns `None` if the lease does not cover
+    /// the request, leaving the diagnosis to the slow path.
+    fn grant_in_lease(
+        &self,
+        entry: &RegionEntry,
+        target: &Target,
+        inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+    ) -> Option<(Snapshot, Arc<Region>)> {
+        let region = RefCell::new(None);
+        let fits = |lease: &Lease| {
+            let fits = lease.peer == target.peer
+                && lease.region.epoch.version == target.epoch.version
+                && inside(&lease.region).is_ok();
+            region.replace(fits.then(|| Arc::clone(&lease.region)));
+            fits
+        };
+        let platform = self.shared.platform.as_ref();
+        let snapshot = || match planted(Mutant::StaleRead) {
+            true => platform.lsm().flushed_snapshot(),
+            false => platform.lsm().snapshot(),
+        };
+        let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
+        let region = region.into_inner()?;
+        let snapshot = snapshot.ok()?;
+        Some((snapshot, region))
+    }
+
+    async fn look<T: Send + 'static>(
+        &self,
+        first: First,
+        look: impl Fn(Depth) -> Result<T, Unanswered> + Send + 'static,
+    ) -> Result<T, Unanswered> {
+        if first == First::Memory {
+            match look(Depth::Memory) {
+                Err(Unanswered::NotCached) => {}
+                answer => return answer,
+            }
+        }
+        let patient = move || look(Depth::Disk);
+        match self.shared.platform.on_pool(patient).await {
+            Ok(answer) => answer,
+            Err(_closed) => Err(Unanswered::GoingDown),
+        }
+    }
+
+    /// Advances the region's time, so that every later reader also sees expired values as absent.
+    async fn move_time(
+        &self,
+        target: &Target,
+        now: PlacementTime,
+        deadline: Duration,
+    ) -> Result<(), Failed> {
+        self.write(target, Operation::AdvanceTime, now, deadline)
+            .await
+            .map(|_| ())
+    }
+
+    /// Returns a region's target for the store's own calls, if this store leads it.
+    pub(crate) fn target_if_led(&self, entry: &RegionEntry) -> Option<Target> {
+        let view = entry.view();
+        let region = &view.state.as_ref().filter(|_| view.leads)?.region;
+        Some(Target {
+            region: region.id,
+            epoch: region.epoch,
+            peer: view.peer,
+            store: self.shared.store,
+            term: view.term,
+        })
+    }
+
+    /// Checks that a request is addressed to the leader on this store, and returns the region's
+    /// entry.
+    pub(crate) fn check_here(&self, target: &Target) -> Result<Arc<RegionEntry>, RegionError> {
+        let entry = self.shared.platform.directory().group(target.region);
+        let here = entry.as_deref().and_then(here);
+        match check_leader(target, self.shared.store, here.as_ref()) {
+            Err(RegionError::EpochNotMatch { regions }) => Err(match regions.first() {
+                Some(region) => self.epoch_not_match(target, region),
+                None => RegionError::EpochNotMatch { regions },
+            }),
+            Err(error) => Err(self.sure(error)),
+            Ok(()) => Ok(entry.expect("nobody leads a region that is not here")),
+        }
+    }
+
+    /// Builds the error for a stale epoch. It lists the requested region and, if that was split
+    /// since, the regions split off from it. Each split raises the version by the number of new
+    /// regions, which follow to the right.
+    pub(crate) fn epoch_not_match(&self, target: &Target, region: &Arc<Region>) -> RegionError {
+        let behind = region.epoch.version.saturating_sub(target.epoch.version);
+        let cut_off = usize::try_from(behind).unwrap_or(usize::MAX);
+        let mut regions = vec![Arc::clone(region)];
+        while regions.len() <= cut_off && regions.len() < SHOWN_REGIONS_MAX {
+            let last = regions.last().expect("one at least");
+            let next = match last.end.is_empty() {
+                true => None,
+                false => self.shared.platform.directory().find(&last.end),
+            };
+            let state = next.and_then(|entry| entry.view().state.clone());
+            match state {
+                Some(state) if state.region.start == last.end => {
+                    regions.push(Arc::new(state.region.clone()));
+                }
+                _ => break,
+            }
+        }
+        RegionError::EpochNotMatch { regions }
+    }
+}
+
+/// Converts a request's target into the node's form.
+pub(crate) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::handle::Target {
+    tinykv_node::handle::Target {
+        group: target.region,
+        peer: Some(target.peer),
+        term: None,
+        deadline,
+        answer_by: deadline,
+    }
+}
+
+/// Returns the store's view of a region, or `None` while its peer is waiting for its first data.
+fn here(entry: &RegionEntry) -> Option<Here> {
+    let view = entry.view();
+    Some(Here {
+        state: Arc::clone(view.state.as_ref()?),
+        peer: view.peer,
+        leader: view.leader,
+        term: view.term,
+    })
+}

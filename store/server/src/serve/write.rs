@@ -1,0 +1,225 @@
+//! The write path: commands are admitted, encoded once and proposed.
+//!
+//! A broken connection or a timeout drops the handler, so the proposal then continues in a separate
+//! task. An admitted command thus stays accounted for until its outcome is known. Nothing is
+//! proposed after the client's deadline (K4).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Command, Operation, Reply};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::handle::Target as Address;
+use tinykv_raft::{GroupId, Term};
+use tinykv_replica::{Answer, Command as Envelope, Doubt, Outcome, StoreId};
+use tinykv_transaction::Command as Percolator;
+use tinykv_transaction::command::Prewrite;
+
+use super::admission::frees_space;
+use super::metrics::Kind;
+use super::read::addressed;
+use super::routing::{RegionError, Target};
+use super::{Calls, Failed, load, outcome};
+use crate::context::platform::{Platform, PlatformFuture};
+use crate::mvcc::commits::{OpenCommit, OpenCommits};
+
+/// Suggested retry delay while a store with a full disk transfers its leaderships.
+const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
+
+/// The leader's state for a commit whose timestamp it chooses.
+pub(crate) struct Chooser {
+    /// The command is proposed in this term or not at all.
+    pub(crate) term: Term,
+    /// The registered commit, if the command already has its timestamp. A prewrite gets one when it
+    /// is proposed.
+    pub(crate) entered: Option<OpenCommit>,
+}
+
+impl Calls {
+    /// Returns the placement time, for commands that depend on it. Requests with a time to live are
+    /// refused while it is unknown.
+    pub(crate) fn time(&self) -> PlacementTime {
+        self.shared.clock.at(self.shared.platform.now())
+    }
+
+    /// Executes a write as the leader of its region.
+    pub(crate) async fn write(
+        &self,
+        target: &Target,
+        operation: Operation,
+        now: PlacementTime,
+        deadline: Duration,
+    ) -> Result<Reply, Failed> {
+        let command = Command { now, operation };
+        let outcome = self.try_write(target, command, deadline, None).await;
+        self.count(Kind::Write, &outcome);
+        outcome
+    }
+
+    /// Like `write`, for a commit whose timestamp this store chooses.
+    pub(crate) async fn write_commit(
+        &self,
+        target: &Target,
+        operation: Operation,
+        deadline: Duration,
+        chooser: Chooser,
+    ) -> Result<Reply, Failed> {
+        let command = Command {
+            now: PlacementTime(0),
+            operation,
+        };
+        let outcome = self
+            .try_write(target, command, deadline, Some(chooser))
+            .await;
+        self.count(Kind::Write, &outcome);
+        outcome
+    }
+
+    async fn try_write(
+        &self,
+        target: &Target,
+        mut command: Command,
+        deadline: Duration,
+        chooser: Option<Chooser>,
+    ) -> Result<Reply, Failed> {
+        let operation = &command.operation;
+        if self.is_paused(operation) {
+            Box::pin(self.await_pause(operation)).await;
+        }
+        let entry = self.check_here(target)?;
+        if self.shared.platform.disk_is_low() && !frees_space(operation) {
+            let view = entry.view();
+            let peers = view.state.as_ref().map_or(0, |it| it.region.peers.len());
+            let lasts = self.shared.platform.shortage_lasts();
+            return Err(Failed::Region(no_space(self.shared.store, peers, lasts)));
+        }
+        let keys = load::keys_written(operation);
+        let spans = match entry.traffic().is_watched() {
+            true => load::spans_written(operation),
+            false => Vec::new(),
+        };
+        let len = command.encoded_len();
+        let patience = deadline.saturating_sub(self.shared.platform.now());
+        let sleep = |time| self.shared.platform.sleep(time);
+        let permit = self.shared.admission.admit(len, patience, sleep).await?;
+        let term = chooser.as_ref().map(|it| it.term);
+        // Choose the timestamp just before proposing, so that the commit stays open only briefly.
+        let commit = match &mut command.operation {
+            Operation::Percolator(Percolator::Prewrite(prewrite)) if term.is_some() => {
+                Some(choose(&self.shared.commits, target.region, prewrite))
+            }
+            _ => chooser.and_then(|it| it.entered),
+        };
+        let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
+        drop(command);
+        let platform = &self.shared.platform;
+        // A commit stays open until its command's outcome is known, however long that takes.
+        let is_open = commit.is_some() && !planted(Mutant::OpenCommitForgotten);
+        let address = Address {
+            term,
+            answer_by: if is_open { Duration::MAX } else { deadline },
+            ..addressed(target, deadline)
+        };
+        let (proposer, commit) = (
+            Arc::clone(platform),
+            commit.filter(|_| !planted(Mutant::CommitClosedEarly)),
+        );
+        let proposal = Proposal {
+            platform: platform.as_ref(),
+            outcome: Some(Box::pin(async move {
+                let _held = (permit, commit);
+                let outcome = proposer.propose(address, envelope).await;
+                if is_open && matches!(outcome, Outcome::Ok(_)) && proposer.now() > deadline {
+                    tinykv_machine::probe::hit("commit_applied_after_its_deadline");
+                }
+                outcome
+            })),
+        };
+        let outcome = match is_open {
+            false => proposal.outcome().await,
+            true => tokio::select! {
+                biased;
+                outcome = proposal.outcome() => outcome,
+                () = sleep(deadline.saturating_sub(platform.now())) => Outcome::Undetermined(Doubt::DeadlineExceeded),
+            },
+        };
+        match outcome {
+            Outcome::Ok(Answer::Applied { reply, .. }) => {
+                entry.traffic().on_write(keys, len as u64);
+                entry.traffic().sample(spans);
+                Ok(reply)
+            }
+            Outcome::Ok(_) => unreachable!("a command is answered by its reply"),
+            Outcome::DefinitelyNot(refusal) => Err(Failed::Region(self.refused(refusal, target))),
+            Outcome::Undetermined(doubt) => Err(Failed::Region(outcome::undetermined(doubt))),
+        }
+    }
+}
+
+/// A proposal in flight. If it is dropped before its outcome is known, a spawned task awaits the
+/// outcome.
+struct Proposal<'a> {
+    platform: &'a dyn Platform,
+    outcome: Option<PlatformFuture<'static, Outcome<Reply>>>,
+}
+
+impl Proposal<'_> {
+    async fn outcome(mut self) -> Outcome<Reply> {
+        let outcome = self.outcome.as_mut().expect("it is awaited once").await;
+        self.outcome = None;
+        outcome
+    }
+}
+
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.outcome.take() {
+            self.platform.spawn("write", Box::pin(outcome.map(drop)));
+        }
+    }
+}
+
+/// Registers a transaction's commit, and writes the chosen timestamp into the command.
+fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
+    let latest = prewrite.start.max(prewrite.for_update);
+    let earliest = latest.next().max(prewrite.min_commit);
+    let keys = prewrite.mutations.iter().map(|it| it.key.clone());
+    let commit = commits.enter(region, keys.collect(), earliest);
+    prewrite.chosen = commit.timestamp();
+    commit
+}
+
+/// Returns the error for a write that needs space on a full disk. The error is retryable while
+/// another of the region's `peers` may still take over, and final once the shortage persists.
+fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
+    match peers < 2 || lasts {
+        true => RegionError::DiskFull { store },
+        false => RegionError::Busy {
+            reason: "the disk is full, and leadership is moving to another store",
+            wait: HAND_OVER_WAIT,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_keys::Asker;
+
+    use super::*;
+    use crate::serve::convert::error_to_proto;
+
+    #[test]
+    fn a_write_is_retried_until_others_had_the_time_to_take_over() {
+        let told = |peers, lasts| {
+            let error = no_space(StoreId(1), peers, lasts);
+            let told = error_to_proto(&error, Asker::Raw);
+            (told.server_is_busy.is_some(), told.disk_full.is_some())
+        };
+        let (retried, failed) = ((true, false), (false, true));
+        assert_eq!(told(3, false), retried);
+        assert_eq!(told(3, true), failed);
+        assert_eq!(told(1, false), failed, "nobody else can lead it");
+    }
+}
