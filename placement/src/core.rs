@@ -15,15 +15,15 @@ use crate::config::InitialCluster;
 use crate::group::{GROUP, Group};
 use crate::leader_loop::LeaderLoop;
 use crate::machine::SharedState;
-use crate::member_clients::MemberClients;
-use crate::registration::Registration;
+use crate::members::clients::MemberClients;
+use crate::members::registration::Registration;
 use crate::state::MemberRecord;
 
-pub use crate::joining::{accept, joined_cluster};
-pub use crate::known_members::KnownMembers;
 pub use crate::leadership::Leadership;
+pub use crate::members::joining::{accept, joined_cluster};
+pub use crate::members::known::KnownMembers;
+pub use crate::members::resolver::MemberResolver;
 pub use crate::platform::{Platform, PlatformFuture};
-pub use crate::resolver::MemberResolver;
 pub use crate::service::Service;
 
 /// The inputs for constructing a member.

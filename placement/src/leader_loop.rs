@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use crate::group::{Group, ProposeError};
 use crate::ids;
 use crate::leadership::Leadership;
-use crate::member_clients::MemberClients;
+use crate::members::clients::MemberClients;
 use crate::membership::{Step, next_step};
 use crate::schedule::OperatorIds;
 use crate::state::{Command, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};

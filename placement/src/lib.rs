@@ -42,6 +42,7 @@ pub mod core;
 pub mod deadlocks;
 pub mod ids;
 pub mod machine;
+mod members;
 pub mod membership;
 pub mod problems;
 pub mod process;
@@ -53,16 +54,11 @@ pub mod view;
 
 mod cloning;
 mod group;
-mod joining;
-mod known_members;
 mod leader_loop;
 mod leadership;
-mod member_clients;
 mod monitor;
 mod pages;
 mod platform;
-mod registration;
-mod resolver;
 mod service;
 
 use std::ffi::OsString;

@@ -33,11 +33,11 @@ use tonic::transport::Endpoint;
 
 use crate::config::{Args, FirstMember, InitialCluster};
 use crate::core::{Core, CoreParts};
-use crate::joining::find_group;
-use crate::known_members::KnownMembers;
 use crate::machine::{Machine, SharedState};
+use crate::members::joining::find_group;
+use crate::members::known::KnownMembers;
+use crate::members::resolver::MemberResolver;
 use crate::platform::NodePlatform;
-use crate::resolver::MemberResolver;
 use crate::{cloning, pages};
 
 /// Time allowed for in-flight requests to finish at shutdown.

@@ -27,6 +27,7 @@ mod operator;
 mod order;
 mod reason;
 mod replicas;
+mod running;
 mod safety;
 mod scales;
 mod scatter;
@@ -34,7 +35,6 @@ mod scores;
 mod step;
 #[cfg(test)]
 mod tests;
-mod under_way;
 
 use std::time::Duration;
 
@@ -56,10 +56,10 @@ pub use operator::{Ended, Operator, OperatorIds};
 pub use order::{Cause, Change, Ending, Order, Progress};
 pub use reason::{Fact, Loser, Neighbour, Reason, Rule, Why};
 pub(crate) use replicas::blocked;
+pub use running::Operators;
 pub use scatter::SCATTERS_MAX;
 pub use scores::Scores;
 pub use step::Step;
-pub use under_way::Operators;
 
 pub(crate) use cluster::Cluster;
 

@@ -42,16 +42,15 @@ use tonic::{Response, Status};
 
 use crate::config::{FirstMember, InitialCluster};
 use crate::group::{Group, ProposeError, millis};
-use crate::known_members::KnownMembers;
 use crate::leader_loop::LeaderLoop;
 use crate::leadership::Leadership;
-use crate::member_clients::MemberClients;
+use crate::members::clients::MemberClients;
+use crate::members::known::KnownMembers;
 use crate::monitor::Monitor;
 use crate::state::Refusal;
+use client_kind::ClientKinds;
 
 pub(crate) use overview::{count_complete, count_stores};
-
-use client_kind::ClientKinds;
 
 /// A stream of responses.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

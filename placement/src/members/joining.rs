@@ -14,8 +14,8 @@ use tinykv_tls::Credentials;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
+use super::known::{Joined, KnownMembers};
 use crate::config::{FirstMember, InitialCluster};
-use crate::known_members::{Joined, KnownMembers};
 
 /// Delay between two rounds of join requests.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -17,9 +17,9 @@ use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_raft::PeerId;
 use tinykv_replica::Birth;
 
+use super::clients::MemberClients;
+use super::known::KnownMembers;
 use crate::group::Group;
-use crate::known_members::KnownMembers;
-use crate::member_clients::MemberClients;
 use crate::state::{MemberRecord, Refusal, Reply};
 
 /// Delay between two rounds of requests.

@@ -14,7 +14,7 @@
 //! could not reply to it. Every registration response therefore lists all members. That list is not
 //! persisted, because a member registers at each start and whenever it cannot find its leader. If
 //! all the members it knows are gone, it uses the addresses that incoming connections announce
-//! (`crate::resolver`).
+//! (`super::resolver`).
 //!
 //! The file `MEMBERS` in the data directory stores the known members and whether this member has
 //! participated in the group. A member that has participated and lost its log refuses to start.

@@ -8,8 +8,8 @@ use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 use tinykv_tls::Credentials;
 
+use super::known::{KnownMembers, Named};
 use crate::config::InitialCluster;
-use crate::known_members::{KnownMembers, Named};
 use crate::machine::SharedState;
 
 /// Resolves the other members. Addresses come from the configuration or from `member add`. Removed

@@ -11,9 +11,9 @@ use tinykv_proto::placement::{
 use tinykv_raft::PeerId;
 use tonic::Status;
 
+use super::known::KnownMembers;
 use crate::config::InitialCluster;
 use crate::group::Group;
-use crate::known_members::KnownMembers;
 use crate::readiness::Knowledge;
 use crate::state::MemberRecord;
 
