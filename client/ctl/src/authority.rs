@@ -15,7 +15,7 @@ use rcgen::{
 use tinykv_access::Policy;
 use tinykv_tls::{PROCESS_UNIT, Tls};
 
-use crate::command::Failure;
+use crate::failure::Failure;
 use crate::private::{self, Readers};
 
 /// The base name of the authority's own files.

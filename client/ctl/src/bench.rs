@@ -21,9 +21,9 @@ use tinykv_client::{Options, RawClient, TransactionClient};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use crate::command::{Failure, Global};
+use crate::failure::Failure;
+use crate::global::Global;
 use crate::output;
-
 use keys::{Distribution, Keys, PREFIX, PREFIX_END, key};
 use load::{Clients, Load, Pace, Values};
 use measure::Measured;

@@ -1,62 +1,29 @@
 //! Command-line parsing, and dispatch to the subcommands.
 
 mod aliases;
-mod auth;
-mod backup;
-mod cert;
-mod check;
-mod clone;
+pub(crate) mod backups;
+pub(crate) mod cluster;
 mod completion;
-mod config;
-mod data;
-mod doctor;
-mod drain;
-mod evict;
+pub(crate) mod diagnose;
 mod examples;
-mod explain;
-mod export;
-mod failure;
-mod global;
-mod grant;
 mod help;
-mod import;
-mod keep;
-mod key_kind;
-mod label;
-mod lifetime;
-mod log_level;
-mod member;
-mod membership;
-mod operate;
-mod operator;
-mod profile;
-mod progress;
-mod recover;
-mod region;
-mod restore;
-mod role;
-mod scatter;
-mod simulate;
-mod status;
-mod store;
-mod timeline;
-mod txn;
-mod update;
-mod user;
-mod verify;
-mod wait;
-mod watch;
+pub(crate) mod keys;
+pub(crate) mod security;
 
 use std::ffi::OsString;
-use std::time::Duration;
 
+use backups::{backup, clone, restore};
 use clap::{FromArgMatches, Parser, Subcommand};
+use cluster::{config, log_level, member, operator, recover, region, simulate, store};
+use diagnose::{check, doctor, explain, status, timeline, verify};
+use keys::{data, export, import, lifetime, txn, update, watch};
+use security::{auth, cert, profile, role, user};
 
-pub(crate) use failure::Failure;
-pub(crate) use global::Global;
 pub(crate) use help::hint;
 
 use crate::bench::Bench;
+use crate::failure::Failure;
+use crate::global::Global;
 use crate::playground::{self, PlaygroundArgs, Report};
 
 /// Operate a TinyKV cluster: read and write keys, manage regions and stores, start a playground
@@ -260,15 +227,5 @@ impl Cli {
                 Ok(())
             }
         }
-    }
-}
-
-fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text
-        .parse()
-        .map_err(|_| "give seconds, like 10 or 0.5".to_owned())?;
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(duration) if duration > Duration::ZERO => Ok(duration),
-        _ => Err("give seconds, like 10 or 0.5".to_owned()),
     }
 }

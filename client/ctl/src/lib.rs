@@ -13,11 +13,14 @@
 mod authority;
 mod bench;
 mod command;
+mod failure;
+mod global;
 mod output;
 mod playground;
 mod private;
 mod processes;
 mod profile;
+mod progress;
 mod protection;
 mod records;
 mod signals;
@@ -65,12 +68,12 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         .build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(cli.run()),
-        Err(error) => Err(command::Failure::Refused(format!("cannot start: {error}"))),
+        Err(error) => Err(failure::Failure::Refused(format!("cannot start: {error}"))),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !matches!(failure, command::Failure::Quiet) {
+            if !matches!(failure, failure::Failure::Quiet) {
                 output::note(&format!("tinykv-ctl: {failure}"));
             }
             ExitCode::from(failure.exit_code())

@@ -21,16 +21,16 @@ use serde::Serialize;
 use tinykv_client::placement::Link;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use crate::failure::Failure;
+use crate::output;
+use crate::signals::Signals;
+use crate::status::{Overview, overview_with_probes};
 use certificates::Certificates;
 use directory::Directory;
 use layout::{Planned, Role};
 use process::Process;
-pub(crate) use temporary::temporary;
 
-use crate::command::Failure;
-use crate::output;
-use crate::signals::Signals;
-use crate::status::{Overview, overview_with_probes};
+pub(crate) use temporary::temporary;
 
 /// Polling interval for child processes and for cluster readiness.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);

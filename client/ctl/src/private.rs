@@ -8,7 +8,7 @@ use std::path::Path;
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::command::Failure;
+use crate::failure::Failure;
 
 /// The read permissions of a file, as a Unix mode.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use tinykv_tls::Channel;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
-use crate::command::Failure;
+use crate::failure::Failure;
 use crate::status::Overview;
 
 /// A placement member or a store.

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use tinykv_access::Policy;
 use tinykv_client::{Credentials, Tls};
 
-use crate::command::Failure;
-use crate::playground::banner::quote;
+use crate::failure::Failure;
 use crate::private::{self, Readers};
 use crate::status::address_in;
+use crate::text::quote;
 
 /// The profile that is used when neither a profile nor addresses are given.
 pub(crate) const DEFAULT: &str = "default";

@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::command::Failure;
+use crate::failure::Failure;
 
 /// A listener for Ctrl-C, SIGTERM and SIGHUP (a closed terminal), which are all treated alike.
 pub(crate) struct Signals {

@@ -3,19 +3,20 @@
 mod backups;
 
 use std::time::Duration;
-use tinykv_client::Address;
-use tinykv_client::placement::{CallError, Link};
 
 use bytes::Bytes;
 use serde::Serialize;
+use tinykv_client::Address;
+use tinykv_client::placement::{CallError, Link};
 use tinykv_placement::problems::{self, Problem};
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
 use tinykv_proto::{metapb, pdpb};
 
-use crate::command::Failure;
+use crate::failure::Failure;
 use crate::text;
+
 pub(crate) use backups::Backups;
 
 /// Timeout for a member's liveness probe.

@@ -7,9 +7,9 @@ use tinykv_client::Address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use crate::failure::Failure;
+use crate::global::Global;
 use crate::status::{Store, overview};
-
-use crate::command::{Failure, Global};
 
 /// Timeout for fetching a store's metrics.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);

@@ -7,6 +7,7 @@ use super::certificates::{Certificates, FLAGS};
 use super::layout::{Planned, Role};
 use super::process::Process;
 use crate::authority::ADMIN;
+use crate::text::quote;
 
 /// Returns the framed list of example commands.
 pub(crate) fn banner(
@@ -109,15 +110,6 @@ fn binary() -> String {
         _ => "tinykv-ctl".into(),
     };
     quote(&path.to_string_lossy())
-}
-
-/// Quotes a word for the shell, if necessary.
-pub(crate) fn quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Frames the commands between two horizontal rules. Each label follows its command as a shell

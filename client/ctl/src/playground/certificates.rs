@@ -6,7 +6,7 @@ use tinykv_client::Credentials;
 
 use super::layout::Planned;
 use crate::authority::{ADMIN, Authority, CA, DAYS, PROCESS};
-use crate::command::Failure;
+use crate::failure::Failure;
 
 /// The flags that pass the CA certificate, the certificate and the key to TinyKV's programs.
 pub(super) const FLAGS: [&str; 3] = ["--tls-ca", "--tls-cert", "--tls-key"];

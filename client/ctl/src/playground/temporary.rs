@@ -7,7 +7,7 @@ use tinykv_client::placement::Link;
 use super::certificates::Certificates;
 use super::layout::{self, Role};
 use super::{ASK_TIMEOUT, Process, Report, first_end, stop, wait_until_ready};
-use crate::command::Failure;
+use crate::failure::Failure;
 use crate::signals::Signals;
 
 /// Calls `work` with a link to a new temporary cluster. Other users of the machine cannot access

@@ -1,0 +1,275 @@
+//! `backup`: defines the subcommands and implements those that only list, show or delete backups.
+
+mod create;
+mod verify;
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use serde::Serialize;
+use serde_json::json;
+use tinykv_backup::{Place, Removal, manifest};
+use tinykv_proto::backup::{File, Manifest};
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output, count, size};
+use crate::text::{escaped, shortened};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Create a backup; the files of unchanged regions are reused
+    Create(create::Create),
+    /// List the backups at a location, oldest first
+    List(Url),
+    /// Show a backup and its files
+    Show(Chosen),
+    /// Restore a backup into a temporary cluster on this machine, and compare every key
+    Verify(Chosen),
+    /// Delete backups, and the files that no remaining backup references
+    Delete {
+        #[command(flatten)]
+        removing: Removing,
+        /// Backup ids, as shown by `backup list`
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Delete all but the newest backups, and the files that no remaining backup references
+    Keep {
+        #[command(flatten)]
+        removing: Removing,
+        /// Number of backups to keep
+        #[arg(long, value_name = "N")]
+        last: NonZeroUsize,
+    },
+    /// Show, set or turn off the backup schedule
+    Schedule(create::Schedule),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Url {
+    /// Backup location: a directory shared by all stores, s3://BUCKET/PATH, gs://BUCKET/PATH or
+    /// az://CONTAINER/PATH
+    url: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Chosen {
+    #[command(flatten)]
+    place: Url,
+    /// Backup id, as shown by `backup list` [default: the newest]
+    id: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Removing {
+    #[command(flatten)]
+    place: Url,
+    /// Confirm the removal
+    #[arg(long)]
+    yes: bool,
+    /// Only show what would be removed
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Summary {
+    id: String,
+    time: String,
+    cluster_id: u64,
+    regions: usize,
+    keys: u64,
+    /// Total size of the keys and values.
+    bytes: u64,
+    stored_bytes: u64,
+    written_bytes: u64,
+    is_one_moment: bool,
+    is_verified: bool,
+    /// Whether one of the backup's files was found damaged and has not been rewritten since.
+    is_damaged: bool,
+}
+
+impl BackupCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            BackupCommand::Create(create) => create.run(global).await,
+            BackupCommand::Schedule(schedule) => schedule.run(global).await,
+            BackupCommand::List(place) => list(&Place::open(&place.url)?, global).await,
+            BackupCommand::Show(chosen) => show(&chosen, global).await,
+            BackupCommand::Verify(chosen) => verify::run(&chosen, global).await,
+            BackupCommand::Delete { removing, ids } => {
+                removing.run(Removal::Named(ids), global).await
+            }
+            BackupCommand::Keep { removing, last } => {
+                removing.run(Removal::AllBut(last), global).await
+            }
+        }
+    }
+}
+
+impl Chosen {
+    pub(crate) async fn open(&self) -> Result<(Place, Manifest), Failure> {
+        let place = Place::open(&self.place.url)?;
+        let manifest = place.manifest(self.id.as_deref()).await?;
+        Ok((place, manifest))
+    }
+}
+
+/// Runs `work` while the backups in `place` are protected from removal. Warns and continues if they
+/// cannot be protected.
+pub(crate) async fn while_reading(
+    place: &Place,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let unprotected = |error| {
+        output::note(&format!(
+            "a removal could take this backup while it is read: {error}"
+        ));
+    };
+    place.while_reading(unprotected, Box::pin(work)).await?
+}
+
+impl Removing {
+    async fn run(self, removal: Removal, global: &Global) -> Result<(), Failure> {
+        let place = Place::open(&self.place.url)?;
+        let (verb, pruned) = match self.yes && !self.dry_run {
+            true => ("removed", place.remove(&removal).await?),
+            false => ("would remove", place.plan_removal(&removal).await?),
+        };
+        let (backups, files) = (
+            count(pruned.backups.len() as u64, "backup"),
+            pruned.files.len() as u64,
+        );
+        let sentence = format!(
+            "{verb} {backups} and {} of {}",
+            count(files, "file"),
+            size(pruned.bytes)
+        );
+        if !self.yes && !self.dry_run {
+            return Err(Failure::Refused(format!(
+                "this {sentence}: confirm it with --yes"
+            )));
+        }
+        let outcome = json!({"backups": pruned.backups, "files": files, "bytes": pruned.bytes, "dry_run": self.dry_run});
+        global.show(&outcome, &sentence);
+        Ok(())
+    }
+}
+
+impl Summary {
+    fn of(backup: &Manifest, verified: &[String], damaged: &BTreeSet<String>) -> Summary {
+        let is_damaged = manifest::files(backup).any(|file| damaged.contains(&file.sha256));
+        let (id, sum) = (manifest::id(backup.timestamp), |of: fn(&File) -> u64| {
+            manifest::files(backup).map(of).sum()
+        });
+        Summary {
+            time: manifest::time(backup.timestamp),
+            cluster_id: backup.cluster_id,
+            regions: backup.parts.len(),
+            keys: sum(|file| file.keys),
+            bytes: sum(|file| file.bytes),
+            stored_bytes: sum(|file| file.size),
+            written_bytes: backup.written_bytes,
+            is_one_moment: backup.is_one_moment,
+            is_verified: verified.contains(&id) && !is_damaged,
+            is_damaged,
+            id,
+        }
+    }
+}
+
+async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
+    let (ids, verified) = (place.ids().await?, place.verified().await?);
+    let damaged = place.damaged_files().await?;
+    let (mut summaries, mut outcome) = (Vec::new(), Ok(()));
+    for id in ids {
+        match place.manifest(Some(&id)).await {
+            Ok(backup) => summaries.push(Summary::of(&backup, &verified, &damaged)),
+            Err(error) => outcome = Err(error.into()),
+        }
+    }
+    print(global.output(), &summaries);
+    outcome
+}
+
+async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
+    let (place, backup) = chosen.open().await?;
+    let summary = Summary::of(
+        &backup,
+        &place.verified().await?,
+        &place.damaged_files().await?,
+    );
+    let files = manifest::files(&backup).map(|file| ShownFile {
+        id: file.sha256.clone(),
+        family: file.family().as_str_name().to_lowercase(),
+        first_key: escaped(&file.first_key),
+        last_key: escaped(&file.last_key),
+        keys: file.keys,
+        stored_bytes: file.size,
+    });
+    let files: Vec<_> = files.collect();
+    if global.output() == Output::Json {
+        output::json(&json!({"backup": summary, "files": files}));
+        return Ok(());
+    }
+    print(Output::Table, &[summary]);
+    output::line("");
+    output::list(
+        Output::Table,
+        &files,
+        &["file", "family", "first key", "last key", "keys", "stored"],
+        |it| {
+            vec![
+                format!("{:.12}", it.id),
+                it.family.clone(),
+                shortened(&it.first_key),
+                shortened(&it.last_key),
+                it.keys.to_string(),
+                size(it.stored_bytes),
+            ]
+        },
+    );
+    Ok(())
+}
+
+#[derive(Debug, Serialize)]
+struct ShownFile {
+    id: String,
+    family: String,
+    first_key: String,
+    last_key: String,
+    keys: u64,
+    stored_bytes: u64,
+}
+
+fn print(output: Output, summaries: &[Summary]) {
+    let word = |is: bool| if is { "yes" } else { "no" }.to_owned();
+    output::list(
+        output,
+        summaries,
+        &[
+            "id",
+            "keys",
+            "data",
+            "stored",
+            "written",
+            "one moment",
+            "verified",
+        ],
+        |it| {
+            vec![
+                it.id.clone(),
+                it.keys.to_string(),
+                size(it.bytes),
+                size(it.stored_bytes),
+                size(it.written_bytes),
+                word(it.is_one_moment),
+                match it.is_damaged {
+                    true => "DAMAGED".to_owned(),
+                    false => word(it.is_verified),
+                },
+            ]
+        },
+    );
+}

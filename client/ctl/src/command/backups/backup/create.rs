@@ -1,0 +1,179 @@
+//! `backup create` and `backup schedule`. The backup itself runs on a store.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tinykv_backup::{Cluster, Error, Place};
+use tinykv_proto::backup as pb;
+use tinykv_proto::backup::StartRequest;
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
+use tokio::time::{Instant, sleep};
+
+use super::Url;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, count, size};
+use crate::progress::Progress;
+use crate::status::Backups;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    place: Url,
+    /// Capture the raw keys of all regions at a single point in time, by pausing writes for less
+    /// than 100 ms
+    #[arg(long)]
+    one_moment: bool,
+    /// Wait until the backup is complete and show the progress
+    #[arg(long)]
+    wait: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Schedule {
+    /// Backup location [default: show the schedule]
+    #[arg(requires = "change")]
+    url: Option<String>,
+    /// Interval between backups, such as 30m, 6h or 1d; the first backup starts immediately
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url", group = "change")]
+    every: Option<Duration>,
+    /// Number of backups to keep at the location [default: all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "url")]
+    keep: Option<u32>,
+    /// Capture the raw keys at a single point in time, as in `backup create`
+    #[arg(long, requires = "url")]
+    one_moment: bool,
+    /// Turn off the schedule
+    #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment"])]
+    off: bool,
+}
+
+impl Create {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (cluster, url) = (Cluster::new(global.link()), Place::url_of(&self.place.url)?);
+        let request = StartRequest {
+            url: url.clone(),
+            is_one_moment: self.one_moment,
+            only_checks: false,
+        };
+        let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
+        if !self.wait {
+            let sentence = format!(
+                "store {store} has begun backup {id}; `backup list {url}` shows it once it is whole"
+            );
+            global.show(&json!({"id": id, "url": url, "store_id": store}), &sentence);
+            return Ok(());
+        }
+        let bar = Progress::new(Some(0));
+        let watched = watch(&cluster, store, &id, &bar, global.timeout).await;
+        let (seconds, done) = (bar.finish().as_secs_f64(), watched?);
+        let outcome = json!({
+            "id": id, "url": url, "store_id": store, "keys": done.keys, "regions": done.regions,
+            "regions_unchanged": done.regions_unchanged, "written_bytes": done.written_bytes,
+            "pause_us": done.pause_us, "seconds": seconds,
+        });
+        let sentence = format!(
+            "backup {id} is whole: {} in {} regions, {} of them unchanged; wrote {} in {seconds:.1} s",
+            count(done.keys, "key"),
+            done.regions,
+            done.regions_unchanged,
+            size(done.written_bytes)
+        );
+        global.show(&outcome, &sentence);
+        Ok(())
+    }
+}
+
+async fn watch(
+    cluster: &Cluster,
+    store: u64,
+    id: &str,
+    bar: &Progress,
+    timeout: Option<Duration>,
+) -> Result<pb::Progress, Failure> {
+    const AGAIN: &str = "the next `backup create` continues from the files that were written";
+    let (begun, mut waits_for) = (Instant::now(), String::new());
+    loop {
+        let Some(now) = cluster.progress(store).await.ok().filter(|it| it.id == id) else {
+            return Err(Failure::Unreachable(format!(
+                "store {store} no longer reports on backup {id}: see `backup list`; {AGAIN}"
+            )));
+        };
+        bar.set((now.bytes_done, now.bytes), now.keys);
+        if !now.error.is_empty() {
+            return Err(Failure::Refused(format!(
+                "{}\nthere is no backup {id}; {AGAIN}",
+                now.error
+            )));
+        } else if now.is_over {
+            return Ok(now);
+        } else if timeout.is_some_and(|timeout| begun.elapsed() > timeout) {
+            return Err(Failure::Unreachable(format!(
+                "backup {id} is still running in the background: see `backup list`"
+            )));
+        } else if !now.waits_for.is_empty() && now.waits_for != waits_for {
+            waits_for = now.waits_for;
+            output::note(&format!("trying again: {waits_for}"));
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
+}
+
+impl Schedule {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (cluster, url) = (Cluster::new(global.link()), self.url.as_deref());
+        let url = url.map(Place::url_of).transpose()?;
+        match (&url, self.off) {
+            (Some(url), false) => check_writable(&cluster, url).await?,
+            (Some(url), true) => check_scheduled(&cluster, url).await?,
+            (None, _) => {}
+        }
+        let schedule = BackupSchedule {
+            url: url.filter(|_| !self.off).unwrap_or_default(),
+            every_ms: u64::try_from(self.every.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            keep: self.keep.unwrap_or(0),
+            is_one_moment: self.one_moment,
+        };
+        let change = (self.off || self.url.is_some()).then_some(Change::Schedule(schedule));
+        let answer = cluster
+            .link()
+            .call_until_answered(BackupsRequest {
+                header: None,
+                change,
+            })
+            .await?;
+        let backups = Backups::of(answer.status);
+        global.show(&backups, &backups.to_string());
+        Ok(())
+    }
+}
+
+/// Fails if the coordinating store cannot write to `url`. An unreachable store is not an error.
+async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
+    let request = StartRequest {
+        url: url.to_owned(),
+        is_one_moment: false,
+        only_checks: true,
+    };
+    match cluster.start_once(&request).await {
+        Err(error @ Error::Refused(_)) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if the current schedule is for a location other than `url`.
+async fn check_scheduled(cluster: &Cluster, url: &str) -> Result<(), Failure> {
+    let answer = cluster
+        .link()
+        .call_until_answered(BackupsRequest::default());
+    match answer.await?.status.and_then(|status| status.schedule) {
+        Some(schedule) if schedule.url != url => Err(Failure::Refused(format!(
+            "the schedule is for {}, not for {url}: `backup schedule --off` ends it",
+            schedule.url
+        ))),
+        _ => Ok(()),
+    }
+}

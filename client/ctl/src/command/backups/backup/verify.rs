@@ -1,0 +1,105 @@
+//! `backup verify`: restores a backup into a temporary playground and reads every key back.
+
+use bytes::Bytes;
+use serde_json::json;
+use tinykv_backup::{Cluster, Pass, Place, Restore, manifest};
+use tinykv_client::Timestamp;
+use tinykv_client::placement::Link;
+use tinykv_proto::backup::Manifest;
+use tinykv_proto::placement::backups_request::Change;
+use tinykv_proto::placement::{BackupResult, BackupsRequest};
+
+use super::{Chosen, while_reading};
+use crate::command::backups::restore::pass;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, count, size};
+use crate::playground;
+
+pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
+    let (place, backup) = chosen.open().await?;
+    while_reading(&place, verify(&place, &backup, global)).await
+}
+
+async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(), Failure> {
+    let round_trip = async |link: Link| {
+        let cluster = Cluster::new(link);
+        let restore = Restore {
+            cluster: &cluster,
+            place,
+            manifest: backup,
+            prefix: Bytes::new(),
+            new_prefix: Bytes::new(),
+        };
+        pass(&restore, Pass::Write).await?;
+        pass(&restore, Pass::Compare).await
+    };
+    let found = playground::temporary(round_trip).await;
+    if found.is_err() {
+        // Ignore errors in recording the damage: the caller needs the verification error itself.
+        let _status_may_miss_it = record_damage(place, backup, &global.link()).await;
+    }
+    let (found, _) = found?;
+    let id = manifest::id(backup.timestamp);
+    let (keys, checksum) = manifest::files(backup).fold((0, 0), |(keys, sum), file| {
+        (keys + file.keys, file.checksum.wrapping_add(sum))
+    });
+    let came_back = found.equal + found.expired;
+    if (came_back, found.checksum) != (keys, checksum) {
+        return Err(Failure::Refused(format!(
+            "backup {id} lists {keys} keys with checksum {checksum:016x}, but {came_back} came back with {:016x}: make a new backup in another place",
+            found.checksum
+        )));
+    }
+    let marked = place.mark_verified(&id).await.map_err(Failure::from);
+    let verified = Change::VerifiedMs(Timestamp(backup.timestamp).unix_ms());
+    for (command, outcome) in [
+        ("backup list", marked),
+        ("status", record(backup, verified, &global.link()).await),
+    ] {
+        if let Err(failure) = outcome {
+            output::note(&format!(
+                "`{command}` will not show this verification: {failure}"
+            ));
+        }
+    }
+    let checksum = format!("{checksum:016x}");
+    let sentence = format!(
+        "backup {id} restores: {} ({} expired), {}, checksum {checksum}",
+        count(keys, "key"),
+        found.expired,
+        size(found.bytes)
+    );
+    global.show(&json!({"id": id, "keys": keys, "expired": found.expired, "bytes": found.bytes, "checksum": checksum}), &sentence);
+    Ok(())
+}
+
+/// Reports a damaged file of the backup to the placement driver, so that `status` shows it and the
+/// schedule rewrites it soon.
+async fn record_damage(place: &Place, backup: &Manifest, link: &Link) -> Result<(), Failure> {
+    let damaged = place.damaged_files().await?;
+    let Some(file) = manifest::files(backup).find(|it| damaged.contains(&it.sha256)) else {
+        return Ok(());
+    };
+    let result = BackupResult {
+        url: place.url().to_owned(),
+        at_ms: 0,
+        error: place.damaged(file).to_string(),
+    };
+    record(backup, Change::Result(result), link).await
+}
+
+async fn record(backup: &Manifest, change: Change, link: &Link) -> Result<(), Failure> {
+    link.leader().await?;
+    if link.cluster_id() != backup.cluster_id {
+        return Err(Failure::Refused(
+            "the backup is of another cluster".to_owned(),
+        ));
+    }
+    link.call_until_answered(BackupsRequest {
+        header: None,
+        change: Some(change),
+    })
+    .await?;
+    Ok(())
+}

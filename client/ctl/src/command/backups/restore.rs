@@ -1,0 +1,132 @@
+//! `restore`: verifies all files and counts the keys it would overwrite before it writes anything.
+
+use serde_json::json;
+use tinykv_backup::{Cluster, Pass, Restore, manifest};
+use tinykv_proto::backup::Tally;
+
+use super::backup::{Chosen, while_reading};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, count, size};
+use crate::progress::Progress;
+use crate::signals::Signals;
+use crate::text::escaped;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreCommand {
+    #[command(flatten)]
+    backup: Chosen,
+    /// Restore only the keys that begin with PREFIX
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Replace --prefix with this prefix in the restored keys
+    #[arg(long, value_name = "PREFIX")]
+    to: Option<String>,
+    /// Overwrite keys that have a different value in the cluster, including keys written during the
+    /// restore
+    #[arg(long)]
+    yes: bool,
+    /// Only verify the files and count the keys
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl RestoreCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (prefix, new_prefix) = (
+            global.key(&self.prefix)?,
+            global.key(self.to.as_ref().unwrap_or(&self.prefix))?,
+        );
+        let ((place, backup), cluster) = (self.backup.open().await?, Cluster::new(global.link()));
+        let restore = Restore {
+            cluster: &cluster,
+            place: &place,
+            manifest: &backup,
+            prefix,
+            new_prefix,
+        };
+        while_reading(&place, self.restore(&restore, global)).await
+    }
+
+    async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
+        let id = manifest::id(restore.manifest.timestamp);
+        let (found, _) = pass(restore, Pass::Compare)
+            .await
+            .map_err(|it| it.and("nothing was restored"))?;
+        let Tally {
+            keys,
+            bytes,
+            expired,
+            equal,
+            different,
+            ..
+        } = found;
+        if keys == 0 && !restore.prefix.is_empty() {
+            return Err(Failure::Refused(format!(
+                "no key of backup {id} begins with `{}`: `backup show` lists its ranges",
+                escaped(&restore.prefix)
+            )));
+        }
+        let new = keys - expired - equal - different;
+        let plan = format!(
+            "backup {id} has {} ({}): {new} new, {different} to overwrite, {equal} equal, {expired} expired",
+            count(keys, "key"),
+            size(bytes)
+        );
+        let mut outcome = json!({
+            "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
+            "expired": expired, "dry_run": self.dry_run,
+        });
+        if self.dry_run {
+            global.show(&outcome, &plan);
+            return Ok(());
+        }
+        output::note(&plan);
+        if different > 0 && !self.yes {
+            return Err(Failure::Refused(format!(
+                "this would overwrite {}: confirm it with --yes, or restore elsewhere with --to PREFIX",
+                count(different, "key")
+            )));
+        }
+        let write = if self.yes { Pass::Write } else { Pass::Add };
+        let mut signals = Signals::listen()?;
+        let written = tokio::select! {
+            written = pass(restore, write) => written,
+            () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
+        };
+        let which = match &restore.new_prefix[..] {
+            [] => "the backup's keys".to_owned(),
+            prefix => format!("the keys under `{}`", escaped(prefix)),
+        };
+        let half = format!(
+            "{which} may be restored in part: --dry-run counts the rest, and the same command completes it"
+        );
+        let (written, seconds) = written.map_err(|it| it.and(&half))?;
+        if written.different > 0 {
+            output::note(&format!(
+                "clients wrote {} during the restore, and those values stay: --yes overwrites them",
+                count(written.different, "key")
+            ));
+        }
+        outcome["kept"] = written.different.into();
+        outcome["seconds"] = seconds.into();
+        global.show(
+            &outcome,
+            &format!(
+                "restored {} in {seconds:.1} s",
+                count(written.keys - written.expired - written.different, "key")
+            ),
+        );
+        Ok(())
+    }
+}
+
+/// Runs one pass with a progress bar. Returns its tally and its duration in seconds.
+pub(crate) async fn pass(restore: &Restore<'_>, pass: Pass) -> Result<(Tally, f64), Failure> {
+    let bar = Progress::new(Some(restore.files().iter().map(|file| file.bytes).sum()));
+    let tally = restore
+        .run(pass, |bytes, keys| bar.advance(bytes, keys))
+        .await;
+    let seconds = bar.finish().as_secs_f64();
+    Ok((tally?, seconds))
+}

@@ -1,0 +1,18 @@
+//! Commands that show and change regions, stores, members and settings.
+
+pub(crate) mod config;
+pub(crate) mod drain;
+pub(crate) mod evict;
+pub(crate) mod keep;
+pub(crate) mod label;
+pub(crate) mod log_level;
+pub(crate) mod member;
+pub(crate) mod membership;
+pub(crate) mod operate;
+pub(crate) mod operator;
+pub(crate) mod recover;
+pub(crate) mod region;
+pub(crate) mod scatter;
+pub(crate) mod simulate;
+pub(crate) mod store;
+pub(crate) mod wait;

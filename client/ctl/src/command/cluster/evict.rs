@@ -1,0 +1,105 @@
+//! `store evict-leader | cancel-evict-leader`: moves all leaders off a store, or allows it to lead
+//! regions again.
+
+use serde::Serialize;
+use tinykv_client::placement::Link;
+use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
+
+use super::simulate::{Change, forecast};
+use super::wait::{Stage, watch};
+use crate::failure::Failure;
+use crate::global::Global;
+
+/// Flags of `store evict-leader`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct EvictLeader {
+    /// Store id
+    #[arg(value_name = "STORE")]
+    id: u64,
+    /// Wait until no leader is left on the store and show the progress, up to --timeout
+    #[arg(long)]
+    wait: bool,
+    /// Only show what would move
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Flags of `store cancel-evict-leader`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct CancelEvictLeader {
+    /// Store id
+    #[arg(value_name = "STORE")]
+    id: u64,
+}
+
+/// The progress of an eviction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Progress {
+    id: u64,
+    is_evicted: bool,
+    leaders: u32,
+    blocked_by: Vec<String>,
+}
+
+impl EvictLeader {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.dry_run {
+            return forecast(global, Change::EvictLeaders(self.id)).await;
+        }
+        let (link, id) = (global.link(), self.id);
+        let mut progress = ask(&link, id, Eviction::Begin).await?;
+        if self.wait {
+            let not_yet = format!("store {id} still leads regions");
+            let look = async || ask(&link, id, Eviction::Look).await;
+            let stage = Progress::stage;
+            progress = watch(global, &not_yet, "store list", progress, stage, look).await?;
+        }
+        global.show(&progress, &progress.left());
+        Ok(())
+    }
+}
+
+impl CancelEvictLeader {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let progress = ask(&global.link(), self.id, Eviction::End).await?;
+        global.show(
+            &progress,
+            &format!("store {} may lead regions again", self.id),
+        );
+        Ok(())
+    }
+}
+
+impl Progress {
+    fn left(&self) -> String {
+        match self.leaders {
+            0 => format!("store {} leads no regions", self.id),
+            leaders => format!("store {} still leads {leaders} regions", self.id),
+        }
+    }
+
+    fn stage(&self) -> Stage {
+        if !self.is_evicted {
+            return Stage::CalledOff(format!("store {} may lead regions again", self.id));
+        }
+        match self.leaders {
+            0 => Stage::Done,
+            _ => Stage::blocked(self.left(), &self.blocked_by),
+        }
+    }
+}
+
+async fn ask(link: &Link, id: u64, eviction: Eviction) -> Result<Progress, Failure> {
+    let request = EvictLeadersRequest {
+        header: None,
+        store_id: id,
+        eviction: eviction.into(),
+    };
+    let answer = link.call_until_answered(request).await?;
+    Ok(Progress {
+        id,
+        is_evicted: answer.is_evicted,
+        leaders: answer.leaders,
+        blocked_by: answer.blocked_by,
+    })
+}

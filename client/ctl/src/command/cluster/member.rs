@@ -1,0 +1,91 @@
+//! `member`: defines the subcommands and implements `member list`.
+
+use clap::Subcommand;
+use serde::Serialize;
+
+use super::membership::{Add, Leader, Remove, Seat, Standing, change};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::status::{Member, overview_with_probes};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberCommand {
+    /// List members with their role and state
+    List,
+    /// Add a member; the others stay available
+    Add(Add),
+    /// Remove a member permanently
+    Remove(Remove),
+    /// Change the leader
+    #[command(subcommand)]
+    Leader(Leader),
+}
+
+impl MemberCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            MemberCommand::List => {
+                let overview = overview_with_probes(&global.link()).await?;
+                let seats = change(&global.link(), None).await?;
+                print_seats(global.output(), &overview.members, seats);
+            }
+            MemberCommand::Leader(leader) => leader.run(global).await?,
+            MemberCommand::Add(add) => add.run(global).await?,
+            MemberCommand::Remove(remove) => remove.run(global).await?,
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn print(output: Output, members: &[Member]) {
+    let header = ["member", "name", "address", "state", "role"];
+    output::list(output, members, &header, |member| {
+        let role = if member.leader { "leader" } else { "follower" };
+        vec![
+            member.id.to_string(),
+            member.name.clone(),
+            member.address.clone(),
+            member.state.unwrap_or_default().to_owned(),
+            role.to_owned(),
+        ]
+    });
+}
+
+/// A row of `member list`.
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    seat: Seat,
+    /// `up` or `down`, or `None` for a member that has not joined yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<&'static str>,
+}
+
+fn print_seats(output: Output, probed: &[Member], seats: Vec<Seat>) {
+    let listed: Vec<Listed> = seats
+        .into_iter()
+        .map(|seat| {
+            let probed = probed.iter().find(|it| it.id == seat.id);
+            let state = probed.and_then(|it| it.state);
+            Listed { seat, state }
+        })
+        .collect();
+    let header = ["member", "name", "address", "state", "role"];
+    output::list(output, &listed, &header, |Listed { seat, state }| {
+        let role = match seat.standing {
+            Standing::Invited => "invited",
+            Standing::Joining => "joining",
+            Standing::Leaving => "leaving",
+            Standing::Voting if seat.leader => "leader",
+            Standing::Voting => "follower",
+        };
+        vec![
+            seat.id.to_string(),
+            seat.name.clone(),
+            seat.address.clone(),
+            state.unwrap_or_default().to_owned(),
+            role.to_owned(),
+        ]
+    });
+}

@@ -1,0 +1,229 @@
+//! `member add | remove`: adds and removes placement members without downtime.
+
+use serde::Serialize;
+use tinykv_client::placement::Link;
+use tinykv_proto::placement::change_members_request::Change;
+use tinykv_proto::placement::{ChangeMembersRequest, MemberStanding, MemberStatus, NewMember};
+
+use super::wait::{Stage, watch};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::status::address_in;
+
+/// Flags of `member add`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+First add the member by name and address, then start its process with an empty data directory and \
+--join. It becomes a voter once it has the whole log. Three members tolerate one failure and five \
+tolerate two; an even number tolerates no more failures than the odd number below it.")]
+pub(crate) struct Add {
+    /// Name of the new member
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Address at which clients, stores and the other members will reach it
+    #[arg(value_name = "HOST:PORT")]
+    address: String,
+    /// Wait until the member is a voter, up to --timeout
+    #[arg(long)]
+    wait: bool,
+}
+
+/// Flags of `member remove`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Remove {
+    /// Member name or id
+    #[arg(value_name = "MEMBER")]
+    member: String,
+    /// Wait until the member has left the Raft group, up to --timeout
+    #[arg(long)]
+    wait: bool,
+}
+
+/// The subcommands of `member leader`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum Leader {
+    /// Transfer leadership to another member
+    Transfer {
+        /// Name or id of the new leader
+        member: String,
+    },
+}
+
+/// A member's state in the placement driver's Raft group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Standing {
+    /// The member was added, but its process has not joined yet.
+    Invited,
+    /// The member is catching up on the log.
+    Joining,
+    /// The member is a voter.
+    Voting,
+    /// The member was removed, but counts toward the quorum until the removal is committed.
+    Leaving,
+}
+
+/// A placement member and its role in the Raft group.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Seat {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) standing: Standing,
+    pub(crate) leader: bool,
+}
+
+impl Add {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let link = global.link();
+        let new = NewMember {
+            name: self.name.clone(),
+            url: format!("http://{}", self.address),
+        };
+        // Safe to retry: adding a member that is already invited changes nothing.
+        let seats = change(&link, Some(Change::Add(new))).await?;
+        let others = seats.iter().filter(|it| it.standing == Standing::Voting);
+        let contacts: Vec<&str> = others.map(|it| it.address.as_str()).collect();
+        // Print the start command before waiting, because `--wait` needs the new process too.
+        output::note(&format!(
+            "start it with: tinykv-placement --name {} --addr {} --data-dir DIR --join {}",
+            self.name,
+            self.address,
+            contacts.join(",")
+        ));
+        let seats = match self.wait {
+            false => seats,
+            true => {
+                let not_yet = format!("{} does not vote", self.name);
+                let stage = |seats: &Vec<Seat>| self.stage(seats);
+                let look = async || change(&link, None).await;
+                watch(global, &not_yet, "member list", seats, stage, look).await?
+            }
+        };
+        show(
+            global.output(),
+            seats.iter().find(|it| it.name == self.name),
+        );
+        Ok(())
+    }
+
+    fn stage(&self, seats: &[Seat]) -> Stage {
+        let name = &self.name;
+        match seats
+            .iter()
+            .find(|it| it.name == *name)
+            .map(|it| it.standing)
+        {
+            Some(Standing::Voting) => Stage::Done,
+            Some(Standing::Invited) => {
+                Stage::UnderWay(vec![format!("the process of {name} has not joined yet")])
+            }
+            Some(Standing::Joining) => Stage::UnderWay(vec![format!("{name} is catching up")]),
+            Some(Standing::Leaving) | None => Stage::CalledOff(format!("{name} was removed")),
+        }
+    }
+}
+
+impl Remove {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let link = global.link();
+        let seat = &find(&link, &self.member).await?;
+        // Safe to retry: removing a removed member changes nothing.
+        let mut seats = change(&link, Some(Change::Remove(seat.id))).await?;
+        let name = seat_name(seat);
+        if self.wait {
+            let not_yet = format!("{name} has not left");
+            let id = seat.id;
+            let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == id) {
+                true => Stage::UnderWay(vec![format!("{name} is leaving")]),
+                false => Stage::Done,
+            };
+            let look = async || change(&link, None).await;
+            seats = watch(global, &not_yet, "member list", seats, stage, look).await?;
+        }
+        let sentence = format!(
+            "{name} is removed; its process ends by itself, its data directory may be deleted"
+        );
+        global.show(&seats, &sentence);
+        Ok(())
+    }
+}
+
+impl Leader {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (Leader::Transfer { member }, link) = (self, global.link());
+        let seat = find(&link, &member).await?;
+        let (name, began) = (seat_name(&seat), tokio::time::Instant::now());
+        let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == seat.id && it.leader) {
+            true => Stage::Done,
+            false if began.elapsed() > global.call_timeout() => {
+                Stage::CalledOff(format!("{name} did not become leader: see `member list`"))
+            }
+            false => Stage::UnderWay(Vec::new()),
+        };
+        let transfer = async || change(&link, Some(Change::TransferTo(seat.id))).await;
+        let seats = watch(
+            global,
+            "it does not lead",
+            "member list",
+            transfer().await?,
+            stage,
+            transfer,
+        )
+        .await?;
+        global.show(&seats, &format!("{name} leads"));
+        Ok(())
+    }
+}
+
+async fn find(link: &Link, member: &str) -> Result<Seat, Failure> {
+    let seat = change(link, None)
+        .await?
+        .into_iter()
+        .find(|it| it.name == member || it.id.to_string() == member);
+    seat.ok_or_else(|| Failure::Refused(format!("there is no member {member} of the placement driver: `member list` shows those there are")))
+}
+
+fn seat_name(seat: &Seat) -> String {
+    match seat.name.is_empty() {
+        true => format!("member {}", seat.id),
+        false => seat.name.clone(),
+    }
+}
+
+fn show(output: Output, seat: Option<&Seat>) {
+    let Some(seat) = seat else { return };
+    match output {
+        Output::Json => output::json(seat),
+        Output::Table => output::line(&match seat.standing {
+            Standing::Voting => format!("{} votes as member {}", seat.name, seat.id),
+            _ => format!("{} is added as member {}", seat.name, seat.id),
+        }),
+    }
+}
+
+/// Applies `change`, if any, and returns all members.
+pub(crate) async fn change(link: &Link, change: Option<Change>) -> Result<Vec<Seat>, Failure> {
+    let request = ChangeMembersRequest {
+        header: None,
+        change,
+    };
+    let answer = link.call_until_answered(request).await?;
+    Ok(answer.members.into_iter().map(seat).collect())
+}
+
+fn seat(member: MemberStatus) -> Seat {
+    Seat {
+        id: member.member_id,
+        standing: match member.standing() {
+            MemberStanding::Invited => Standing::Invited,
+            MemberStanding::Joining => Standing::Joining,
+            MemberStanding::Voting => Standing::Voting,
+            MemberStanding::Leaving => Standing::Leaving,
+        },
+        leader: member.leads,
+        address: address_in(&member.url),
+        name: member.name,
+    }
+}

@@ -1,0 +1,374 @@
+//! `region split | merge | transfer-leader | add-peer | remove-peer | move`: requests region
+//! changes from the placement driver.
+//!
+//! The placement driver turns each request into an operator with a list of steps. Without `--wait`,
+//! the command exits once the operator is admitted. With `--wait`, it prints each step to standard
+//! error as the step starts, and finally the resulting state or the reason for failure. Rejections
+//! from the placement driver are printed verbatim.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tinykv_client::placement::Link;
+use tinykv_keys::RoutingKey;
+use tinykv_proto::placement::add_operator_request::Action;
+use tinykv_proto::placement::{
+    AddOperatorRequest, AddPeerOn, ListOperatorsRequest, MergeInto, MovePeer, RemovePeerFrom,
+    SplitAtKeys, TransferLeaderTo,
+};
+use tokio::time::{Instant, sleep};
+
+use super::operator;
+use super::simulate::{Change, forecast};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output;
+use crate::status::{Operator, Region, overview_with_regions};
+
+/// Polling interval for an operator's state.
+const POLL: Duration = Duration::from_millis(100);
+
+/// The target region, selected by id or by key.
+#[derive(Clone, Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Which {
+    /// Region id
+    #[arg(value_name = "REGION")]
+    id: Option<u64>,
+    /// The region that holds this key, in the format of --format
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+}
+
+/// The `--wait` and `--dry-run` flags.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Waiting {
+    /// Wait until the operator finishes and show its steps, up to --timeout
+    #[arg(long)]
+    wait: bool,
+    /// Only show the steps
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Flags of `region split`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+The region keeps its id and the keys below the first KEY. Without --region, the region that holds the \
+first KEY is split. With --region and without KEY, the region is split in the middle.")]
+pub(crate) struct Split {
+    /// First key of each new region, in ascending order, in the format of --format; each affected
+    /// region is split by a separate operator
+    #[arg(value_name = "KEY", required_unless_present = "region")]
+    keys: Vec<String>,
+    /// Region to split
+    #[arg(long, value_name = "ID")]
+    region: Option<u64>,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// Flags of `region merge`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+The peers of SOURCE move to the stores of TARGET first. Then TARGET takes over the keys, and SOURCE no \
+longer exists. Both regions stay available, except SOURCE for a moment at the end.")]
+pub(crate) struct Merge {
+    /// Region that ceases to exist
+    #[arg(value_name = "SOURCE")]
+    source: u64,
+    /// Adjacent region that takes over its keys
+    #[arg(value_name = "TARGET")]
+    target: u64,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// Flags of `region transfer-leader`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct TransferLeader {
+    #[command(flatten)]
+    which: Which,
+    /// Store of the new leader
+    #[arg(long, value_name = "STORE")]
+    to: u64,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// Flags of `region add-peer` and `region remove-peer`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct OnePeer {
+    #[command(flatten)]
+    which: Which,
+    /// Store of the peer
+    #[arg(long, value_name = "STORE")]
+    store: u64,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// Flags of `region move`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Move {
+    #[command(flatten)]
+    which: Which,
+    /// Store to move the peer from
+    #[arg(long, value_name = "STORE")]
+    from: u64,
+    /// Store to move the peer to
+    #[arg(long, value_name = "STORE")]
+    to: u64,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// The output of a command run with `--wait`.
+#[derive(Debug, Serialize)]
+struct Done<'a> {
+    operator: &'a Operator,
+    /// The region's resulting state or, after a split, all resulting regions.
+    regions: &'a [Region],
+}
+
+impl Split {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let keys = self
+            .keys
+            .iter()
+            .map(|text| {
+                let key = global.key(text)?;
+                Ok(Bytes::copy_from_slice(
+                    RoutingKey::cut_before_raw(&key).as_bytes(),
+                ))
+            })
+            .collect::<Result<Vec<Bytes>, Failure>>()?;
+        let groups = match self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
+            true => by_region(global, &keys).await?,
+            // The placement driver rejects an invalid request with an explanation.
+            false => vec![keys],
+        };
+        for keys in groups {
+            let request = AddOperatorRequest {
+                region_id: self.region.unwrap_or_default(),
+                key: keys.first().cloned().unwrap_or_default(),
+                action: Some(Action::Split(SplitAtKeys { keys })),
+                ..AddOperatorRequest::default()
+            };
+            give(global, request, self.waiting).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Groups ascending keys by the region that contains them.
+async fn by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
+    let regions = overview_with_regions(&global.link()).await?.region_list;
+    let position = |key: &Bytes| regions.partition_point(|region| region.start <= *key);
+    let groups = keys.chunk_by(|one, next| position(one) == position(next));
+    Ok(groups.map(<[Bytes]>::to_vec).collect())
+}
+
+impl Merge {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let target_region_id = self.target;
+        let request = AddOperatorRequest {
+            region_id: self.source,
+            action: Some(Action::Merge(MergeInto { target_region_id })),
+            ..AddOperatorRequest::default()
+        };
+        give(global, request, self.waiting).await
+    }
+}
+
+impl TransferLeader {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let store_id = self.to;
+        let action = Action::TransferLeader(TransferLeaderTo { store_id });
+        self.which.give(global, action, self.waiting).await
+    }
+}
+
+impl OnePeer {
+    pub(crate) async fn add(self, global: &Global) -> Result<(), Failure> {
+        let store_id = self.store;
+        let action = Action::AddPeer(AddPeerOn { store_id });
+        self.which.give(global, action, self.waiting).await
+    }
+
+    pub(crate) async fn remove(self, global: &Global) -> Result<(), Failure> {
+        let store_id = self.store;
+        let action = Action::RemovePeer(RemovePeerFrom { store_id });
+        self.which.give(global, action, self.waiting).await
+    }
+}
+
+impl Move {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let action = Action::MovePeer(MovePeer {
+            from_store_id: self.from,
+            to_store_id: self.to,
+        });
+        self.which.give(global, action, self.waiting).await
+    }
+}
+
+impl Which {
+    async fn give(self, global: &Global, action: Action, waiting: Waiting) -> Result<(), Failure> {
+        let region_id = match (self.id, self.key) {
+            (Some(id), _) => id,
+            (None, key) => {
+                let key = global.key(&key.unwrap_or_default())?;
+                crate::command::keys::data::connect(global)
+                    .locate(key)
+                    .await?
+                    .route
+                    .region
+                    .0
+            }
+        };
+        let request = AddOperatorRequest {
+            region_id,
+            action: Some(action),
+            ..AddOperatorRequest::default()
+        };
+        give(global, request, waiting).await
+    }
+}
+
+/// Submits an operator request and, with `--wait`, waits for the operator to finish.
+async fn give(
+    global: &Global,
+    request: AddOperatorRequest,
+    waiting: Waiting,
+) -> Result<(), Failure> {
+    if waiting.dry_run {
+        return forecast(global, Change::Operator(request)).await;
+    }
+    let link = global.link();
+    let answer = link.call_until_answered(request.clone()).await?;
+    let begun = Operator::of(&answer.operator.unwrap_or_default());
+    if !waiting.wait {
+        let sentence = format!(
+            "operator {} has started: {} of region {}; see `operator list`",
+            begun.id, begun.kind, begun.region_id
+        );
+        global.show(&begun, &sentence);
+        return Ok(());
+    }
+    let ended = see_through(&link, begun, global.timeout).await?;
+    if ended.state != "success" {
+        return Err(Failure::Refused(format!(
+            "operator {} ({} of region {}) ended with {}: {}",
+            ended.id, ended.kind, ended.region_id, ended.state, ended.outcome
+        )));
+    }
+    let mut regions = overview_with_regions(&link).await?.region_list;
+    let (id, parts) = match &request.action {
+        Some(Action::Split(split)) => (ended.region_id, split.keys.len().max(1) + 1),
+        Some(Action::Merge(merge)) => (merge.target_region_id, 1),
+        _ => (ended.region_id, 1),
+    };
+    let first = regions
+        .iter()
+        .position(|region| region.id == id)
+        .unwrap_or(regions.len());
+    regions.drain(..first);
+    regions.truncate(parts);
+    let sentence = truth(&ended, &request.action, &regions);
+    let done = Done {
+        operator: &ended,
+        regions: &regions,
+    };
+    global.show(&done, &sentence);
+    Ok(())
+}
+
+/// Waits for an operator to finish, printing each step as it starts.
+async fn see_through(
+    link: &Link,
+    begun: Operator,
+    patience: Option<Duration>,
+) -> Result<Operator, Failure> {
+    let (began, id) = (Instant::now(), begun.id);
+    let mut operator = begun;
+    let mut shown = 0;
+    loop {
+        let is_running = operator.state == "running";
+        let reached = match is_running {
+            true => operator.step_index as usize + 1,
+            false => operator.steps.len(),
+        };
+        let steps = operator.steps.iter().enumerate();
+        for (at, step) in steps.take(reached).skip(shown) {
+            let count = operator.steps.len();
+            output::note(&format!("step {} of {count}: {step}", at + 1));
+        }
+        shown = shown.max(reached);
+        if !is_running {
+            return Ok(operator);
+        }
+        if patience.is_some_and(|patience| began.elapsed() >= patience) {
+            return Err(Failure::Unreachable(format!(
+                "operator {id} is not done after {:?}, at step {shown} of {}: {}; it continues, see \
+                 `operator list`",
+                began.elapsed(),
+                operator.steps.len(),
+                operator.step
+            )));
+        }
+        sleep(POLL).await;
+        let request = ListOperatorsRequest {
+            operator_id: id,
+            with_ended: true,
+            ..ListOperatorsRequest::default()
+        };
+        let unknown = |what: &str| {
+            Failure::Unreachable(format!(
+                "the outcome of operator {id} is unknown ({what}); see `region show {}`",
+                operator.region_id
+            ))
+        };
+        operator = match operator::list(link, request).await {
+            Ok(found) => found
+                .into_iter()
+                .next()
+                .ok_or_else(|| unknown("it is not listed"))?,
+            // A new placement leader does not know the previous leader's operators.
+            Err(Failure::Refused(sentence)) => return Err(unknown(&sentence)),
+            Err(other) => return Err(other),
+        };
+    }
+}
+
+/// Returns a one-line description of the state after the operator finished.
+fn truth(ended: &Operator, action: &Option<Action>, regions: &[Region]) -> String {
+    let id = ended.region_id;
+    let Some(region) = regions.first() else {
+        return format!("region {id} does not exist any more");
+    };
+    match (action, regions) {
+        (Some(Action::Split(_)), [left, right]) => format!(
+            "split region {id} success, left: {}, right: {}",
+            left.id, right.id
+        ),
+        (Some(Action::Split(_)), parts) => {
+            let ids: Vec<String> = parts.iter().map(|part| part.id.to_string()).collect();
+            format!("split region {id} success, parts: {}", ids.join(", "))
+        }
+        (Some(Action::Merge(_)), _) => format!(
+            "region {id} is merged into region {}, which is on stores {}",
+            region.id,
+            region.peers_line()
+        ),
+        (Some(Action::TransferLeader(_)), _) => {
+            let leader = region.leader.as_ref();
+            let from = leader.map_or("no store at the moment".to_owned(), |peer| {
+                format!("store {}", peer.store_id)
+            });
+            format!("the leader of region {id} is on {from}")
+        }
+        _ => format!("region {id} is on stores {}", region.peers_line()),
+    }
+}

@@ -1,0 +1,203 @@
+//! `recover`: restarts regions that have lost a majority of their replicas from the surviving
+//! replicas.
+
+use std::io::{self, BufRead, IsTerminal};
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tinykv_offline::{Blocked, Continued, Recovery};
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::text::Format;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Stop all stores first, and name the data directory of every remaining store. All other stores are \
+abandoned permanently and must never be started again. Each region continues from the replica with the longest \
+log. Its latest acknowledged writes are lost if only the lost replicas had them.
+
+The plan is shown before anything is changed. If the command is interrupted, run it again.")]
+pub(crate) struct Recover {
+    /// Data directory of a surviving store; repeat for each of them
+    #[arg(long, value_name = "DIR", required = true)]
+    data_dir: Vec<PathBuf>,
+    /// Execute the plan without asking for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// The output of the command.
+#[derive(Debug, Serialize)]
+struct Report {
+    /// Whether the plan was executed.
+    recovered: bool,
+    regions: Vec<Region>,
+    blocked: Vec<Stuck>,
+    /// Number of regions that need no recovery.
+    whole: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct Region {
+    id: u64,
+    /// Start of the key range in which the latest acknowledged writes may be missing.
+    start_key: String,
+    end_key: String,
+    /// The store whose replica is kept. The next two fields identify its last log entry.
+    store: u64,
+    last_index: u64,
+    last_term: u64,
+    was_damaged: bool,
+    stores_kept: Vec<u64>,
+    stores_given_up: Vec<u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Stuck {
+    id: u64,
+    start_key: String,
+    end_key: String,
+    reason: String,
+}
+
+impl Recover {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let plan = Recovery::plan(&self.data_dir);
+        let plan = plan.map_err(|error| Failure::Refused(error.to_string()))?;
+        let output = global.output();
+        let mut report = Report::new(&plan, global.format);
+        if output == Output::Table {
+            report.print();
+        }
+        if !report.regions.is_empty() {
+            if !self.yes && !agreed() {
+                if output == Output::Json {
+                    output::json(&report);
+                }
+                let sentence = "nothing was changed; give --yes to execute this plan";
+                return Err(Failure::Refused(sentence.to_owned()));
+            }
+            let done = plan.carry_out();
+            done.map_err(|failure| Failure::Refused(failure.to_string()))?;
+            report.recovered = true;
+        }
+        match output {
+            Output::Json => output::json(&report),
+            Output::Table if report.recovered => output::line(
+                "done: start the stores; placement then restores the replica count of each region",
+            ),
+            Output::Table => {}
+        }
+        match report.blocked.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::Quiet),
+        }
+    }
+}
+
+/// Prompts for confirmation on a terminal, and returns whether the user typed `recover`.
+fn agreed() -> bool {
+    if !io::stdin().is_terminal() {
+        return false;
+    }
+    output::line("type `recover` to give up the lost replicas permanently:");
+    let mut line = String::new();
+    let read = io::stdin().lock().read_line(&mut line);
+    read.is_ok() && line.trim() == "recover"
+}
+
+impl Report {
+    fn new(plan: &Recovery, format: Format) -> Report {
+        Report {
+            recovered: false,
+            regions: plan.continued.iter().map(|it| region(it, format)).collect(),
+            blocked: plan.blocked.iter().map(|it| stuck(it, format)).collect(),
+            whole: plan.whole,
+        }
+    }
+
+    fn print(&self) {
+        output::line(&format!(
+            "{} regions have a majority of their replicas here and need no recovery",
+            self.whole
+        ));
+        for region in &self.regions {
+            let damaged = match region.was_damaged {
+                true => ", which is marked as damaged",
+                false => "",
+            };
+            output::line(&format!(
+                "region {} ({}) continues from the replica on store {}{damaged}, up to log entry {} of \
+                 term {}; stores kept: {}; given up: {}; its latest acknowledged writes may be missing",
+                region.id,
+                keys(&region.start_key, &region.end_key),
+                region.store,
+                region.last_index,
+                region.last_term,
+                list(&region.stores_kept),
+                list(&region.stores_given_up)
+            ));
+        }
+        for stuck in &self.blocked {
+            output::line(&format!(
+                "region {} ({}) cannot be recovered: {}; `export --data-dir` saves its data",
+                stuck.id,
+                keys(&stuck.start_key, &stuck.end_key),
+                stuck.reason
+            ));
+        }
+    }
+}
+
+fn region(continued: &Continued, format: Format) -> Region {
+    let [start_key, end_key] = shown(continued.keys.as_ref(), format);
+    Region {
+        id: continued.region,
+        start_key,
+        end_key,
+        store: continued.store,
+        last_index: continued.last.0,
+        last_term: continued.last.1,
+        was_damaged: continued.was_damaged,
+        stores_kept: continued.survivors.clone(),
+        stores_given_up: continued.given_up.clone(),
+    }
+}
+
+fn stuck(blocked: &Blocked, format: Format) -> Stuck {
+    let [start_key, end_key] = shown(blocked.keys.as_ref(), format);
+    Stuck {
+        id: blocked.region,
+        start_key,
+        end_key,
+        reason: blocked.reason.clone(),
+    }
+}
+
+fn shown(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
+    let text = |key: &Bytes| String::from_utf8_lossy(&format.print(key)).into_owned();
+    keys.map_or_else(Default::default, |(start, end)| [text(start), text(end)])
+}
+
+fn keys(start: &str, end: &str) -> String {
+    match (start, end) {
+        ("", "") => "all keys".to_owned(),
+        (start, "") => format!("keys from `{start}`"),
+        ("", end) => format!("keys below `{end}`"),
+        (start, end) => format!("keys from `{start}` to `{end}`"),
+    }
+}
+
+fn list(stores: &[u64]) -> String {
+    match stores {
+        [] => "none".to_owned(),
+        stores => stores
+            .iter()
+            .map(u64::to_string)
+            .collect::<Vec<_>>()
+            .join(", "),
+    }
+}

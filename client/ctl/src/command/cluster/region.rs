@@ -1,0 +1,246 @@
+//! `region list | show | find | hot`, and dispatch to the commands in [`operate`].
+
+use clap::Subcommand;
+use tinykv_keys::Bounds;
+
+use super::{keep, operate, scatter};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::status::{Region, overview_with_regions};
+use crate::text;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegionCommand {
+    /// List regions in key order
+    List(List),
+    /// Show one region
+    Show {
+        /// Region id
+        id: u64,
+    },
+    /// List the busiest regions, by recent reads and writes
+    Hot(Hot),
+    /// Show the region that holds a key
+    Find {
+        /// Key, in the format of --format
+        key: String,
+    },
+    /// Split a region at the given keys, or in the middle
+    Split(operate::Split),
+    /// Merge a region into an adjacent one
+    Merge(operate::Merge),
+    /// Transfer leadership of a region to another peer
+    TransferLeader(operate::TransferLeader),
+    /// Add a peer: a learner that becomes a voter once it has caught up
+    AddPeer(operate::OnePeer),
+    /// Remove a peer (leadership is transferred first)
+    RemovePeer(operate::OnePeer),
+    /// Move a peer from one store to another
+    Move(operate::Move),
+    /// Spread the peers and leaders of regions evenly over the stores
+    Scatter(scatter::Scatter),
+    /// Keep the keys with a prefix in one region, or list the kept prefixes
+    Keep(keep::Keep),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct List {
+    /// Start key, in the format of --format
+    #[arg(long, value_name = "KEY")]
+    from: Option<String>,
+    /// End key, exclusive
+    #[arg(long, value_name = "KEY")]
+    to: Option<String>,
+    /// List only regions with a peer on this store
+    #[arg(long, value_name = "ID")]
+    store: Option<u64>,
+    /// List only regions that lack a leader or a replica
+    #[arg(long)]
+    incomplete: bool,
+    /// Maximum number of regions
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Load is measured in bytes, plus 256 bytes for each key. Stores report it every ten seconds or sooner; \
+the figures are averages over about half a minute.")]
+pub(crate) struct Hot {
+    /// Sort by read load only
+    #[arg(long, conflicts_with = "write")]
+    read: bool,
+    /// Sort by write load only
+    #[arg(long)]
+    write: bool,
+    /// Maximum number of regions
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    limit: usize,
+}
+
+impl RegionCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            RegionCommand::List(list) => list.run(global).await,
+            RegionCommand::Show { id } => {
+                let regions = overview_with_regions(&global.link()).await?.region_list;
+                let region = regions
+                    .iter()
+                    .find(|region| region.id == id)
+                    .ok_or_else(|| {
+                        Failure::Refused(format!("there is no region {id}; see `region list`"))
+                    })?;
+                show(global.output(), region);
+                Ok(())
+            }
+            RegionCommand::Find { key } => {
+                let key = global.key(&key)?;
+                let regions = overview_with_regions(&global.link()).await?.region_list;
+                let region = regions
+                    .iter()
+                    .find(|region| contains(region, &key))
+                    .ok_or_else(|| Failure::Refused("no region holds this key yet".to_owned()))?;
+                show(global.output(), region);
+                Ok(())
+            }
+            RegionCommand::Hot(hot) => hot.run(global).await,
+            RegionCommand::Split(split) => split.run(global).await,
+            RegionCommand::Merge(merge) => merge.run(global).await,
+            RegionCommand::TransferLeader(transfer) => transfer.run(global).await,
+            RegionCommand::AddPeer(add) => add.add(global).await,
+            RegionCommand::RemovePeer(remove) => remove.remove(global).await,
+            RegionCommand::Move(moved) => moved.run(global).await,
+            RegionCommand::Scatter(scatter) => scatter.run(global).await,
+            RegionCommand::Keep(keep) => keep.run(global).await,
+        }
+    }
+}
+
+impl List {
+    async fn run(self, global: &Global) -> Result<(), Failure> {
+        let parse = |key: Option<String>| -> Result<Option<Vec<u8>>, Failure> {
+            key.map(|key| global.format.parse(&key))
+                .transpose()
+                .map_err(Failure::Refused)
+        };
+        let (from, to) = (parse(self.from)?, parse(self.to)?);
+        let mut regions = overview_with_regions(&global.link()).await?.region_list;
+        regions.retain(|region| {
+            from.as_ref().is_none_or(|from| ends_after(region, from))
+                && to.as_ref().is_none_or(|to| starts_before(region, to))
+                && self
+                    .store
+                    .is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
+        });
+        regions.retain(|region| !(self.incomplete && region.complete));
+        regions.truncate(self.limit.unwrap_or(usize::MAX));
+        print(global.output(), &regions);
+        Ok(())
+    }
+}
+
+/// The fixed cost of serving a key, expressed in bytes. The placement driver uses the same weight.
+const KEY_COST: u64 = 256;
+
+impl Hot {
+    async fn run(self, global: &Global) -> Result<(), Failure> {
+        let mut regions = overview_with_regions(&global.link()).await?.region_list;
+        regions.retain(|region| self.load(region) > 0);
+        regions.sort_by_key(|region| (std::cmp::Reverse(self.load(region)), region.id));
+        regions.truncate(self.limit);
+        let header = [
+            "region",
+            "from",
+            "to",
+            "stores",
+            "read/s",
+            "keys/s",
+            "written/s",
+            "keys/s",
+        ];
+        output::list(global.output(), &regions, &header, |region| {
+            vec![
+                region.id.to_string(),
+                bound(&region.start),
+                bound(&region.end),
+                region.peers_line(),
+                output::size(region.read_bytes_per_s),
+                region.read_keys_per_s.to_string(),
+                output::size(region.written_bytes_per_s),
+                region.written_keys_per_s.to_string(),
+            ]
+        });
+        Ok(())
+    }
+
+    fn load(&self, region: &Region) -> u64 {
+        let load = |bytes: u64, keys: u64| bytes.saturating_add(keys.saturating_mul(KEY_COST));
+        let read = load(region.read_bytes_per_s, region.read_keys_per_s);
+        let written = load(region.written_bytes_per_s, region.written_keys_per_s);
+        match (self.read, self.write) {
+            (true, _) => read,
+            (_, true) => written,
+            _ => read.saturating_add(written),
+        }
+    }
+}
+
+fn contains(region: &Region, key: &[u8]) -> bool {
+    Bounds::new(&region.start, &region.end).contains_raw(key)
+}
+
+fn ends_after(region: &Region, key: &[u8]) -> bool {
+    region.end.is_empty() || key < region.end.as_ref()
+}
+
+fn starts_before(region: &Region, key: &[u8]) -> bool {
+    region.start.as_ref() < key
+}
+
+fn print(output: Output, regions: &[Region]) {
+    let header = [
+        "region", "from", "to", "stores", "epoch", "size", "keys", "state",
+    ];
+    output::list(output, regions, &header, |region| {
+        vec![
+            region.id.to_string(),
+            bound(&region.start),
+            bound(&region.end),
+            region.peers_line(),
+            format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
+            output::size(region.approximate_size),
+            region.approximate_keys.to_string(),
+            state(region),
+        ]
+    });
+}
+
+fn show(output: Output, region: &Region) {
+    match output {
+        Output::Json => output::json(region),
+        Output::Table => print(output, std::slice::from_ref(region)),
+    }
+}
+
+fn bound(key: &[u8]) -> String {
+    if key.is_empty() {
+        return "-".to_owned();
+    }
+    match (
+        tinykv_keys::edge_name(key),
+        tinykv_keys::memcomparable::decode(key),
+    ) {
+        (Some(name), _) => name.to_owned(),
+        (None, Some(user_key)) => format!("<txn> {}", text::shortened(&text::escaped(&user_key))),
+        (None, None) => text::shortened(&text::escaped(key)),
+    }
+}
+
+fn state(region: &Region) -> String {
+    match (&region.leader, region.complete) {
+        (None, _) => "no leader".to_owned(),
+        (Some(_), false) => "incomplete".to_owned(),
+        (Some(_), true) => "ok".to_owned(),
+    }
+}

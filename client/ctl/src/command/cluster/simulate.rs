@@ -1,0 +1,124 @@
+//! `simulate`, and `--dry-run` of the commands that move regions.
+
+use std::time::Duration;
+
+use tinykv_proto::metapb::StoreLabel;
+use tinykv_proto::placement::{LabelStoreRequest, Setting, SimulateRequest};
+
+use super::label;
+use crate::command::diagnose::explain;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output, count, duration, size};
+
+pub(crate) use tinykv_proto::placement::simulate_request::Change;
+
+/// Default timeout of a simulation. Simulating thousands of moves takes longer than an ordinary
+/// call.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum SimulateCommand {
+    /// Simulate adding an empty store
+    AddStore {
+        /// Location labels of the new store
+        #[arg(long, value_name = "LEVEL=VALUE,…", value_delimiter = ',', value_parser = label::parse)]
+        labels: Vec<(String, String)>,
+    },
+    /// Simulate draining a store
+    RemoveStore {
+        /// Store id
+        id: u64,
+    },
+    /// Simulate changing a setting
+    Set {
+        /// Name of the setting, as shown by `config show`
+        name: String,
+        /// New value, in the format shown by `config show`
+        value: String,
+    },
+}
+
+impl SimulateCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let change = match self {
+            SimulateCommand::AddStore { labels } => {
+                let labels = labels
+                    .into_iter()
+                    .map(|(key, value)| StoreLabel { key, value })
+                    .collect();
+                Change::Label(LabelStoreRequest {
+                    header: None,
+                    store_id: 0,
+                    labels,
+                })
+            }
+            SimulateCommand::RemoveStore { id } => Change::RemoveStore(id),
+            SimulateCommand::Set { name, value } => Change::Set(Setting { name, value }),
+        };
+        forecast(global, change).await
+    }
+}
+
+pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Failure> {
+    let (mut patient, is_operator) = (global.clone(), matches!(change, Change::Operator(_)));
+    global.link().leader().await?;
+    patient.timeout.get_or_insert(TIMEOUT);
+    let answer = patient
+        .link()
+        .call_until_answered(SimulateRequest {
+            header: None,
+            change: Some(change),
+        })
+        .await?;
+    let forecast = answer.forecast.unwrap_or_default();
+    match global.output() {
+        Output::Json => output::json(&forecast),
+        Output::Table if is_operator => forecast.decisions.iter().for_each(explain::print),
+        Output::Table => {
+            let mut sentence = format!(
+                "this would move {} ({}) by {}",
+                count(forecast.moves, "replica"),
+                size(forecast.bytes),
+                count(forecast.operators, "operator")
+            );
+            if forecast.operators > 0 {
+                let pace = if forecast.is_pace_measured {
+                    "the pace of the last moves"
+                } else {
+                    "an assumed pace"
+                };
+                sentence += &format!(
+                    ", in about {} at {pace}",
+                    duration(forecast.duration_ms.max(1_000))
+                );
+            }
+            if forecast.is_cut_short {
+                sentence += "; more follows, beyond the limit of a simulation";
+            }
+            output::line(&sentence);
+            forecast
+                .blocked
+                .iter()
+                .for_each(|it| output::line(&format!("  ! no store can take a peer of {it}")));
+            output::list(
+                Output::Table,
+                &forecast.stores,
+                &["store", "regions", "leaders"],
+                |it| {
+                    let id = if it.id == 0 {
+                        "new".to_owned()
+                    } else {
+                        it.id.to_string()
+                    };
+                    vec![
+                        id,
+                        explain::change(it.regions_before, it.regions_after),
+                        explain::change(it.leaders_before, it.leaders_after),
+                    ]
+                },
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! `store list | drain | cancel-drain | evict-leader | cancel-evict-leader | label |
+//! remove-tombstone`.
+
+use clap::Subcommand;
+use serde::Serialize;
+use tinykv_proto::placement::RemoveTombstonesRequest;
+
+use super::{drain, evict, label};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::status::{Store, overview};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// List stores with their state, regions, leaders and disk space
+    List,
+    /// Move all regions off a store and remove it from the cluster permanently
+    Drain(drain::Drain),
+    /// Cancel the drain of a store
+    CancelDrain(drain::CancelDrain),
+    /// Move all leaders off a store and keep them off until cancelled; its peers remain
+    EvictLeader(evict::EvictLeader),
+    /// Allow a store to lead regions again
+    CancelEvictLeader(evict::CancelEvictLeader),
+    /// Show or set a store's location labels
+    Label(label::Label),
+    /// Remove tombstone stores from the list; their ids are never reused
+    RemoveTombstone {
+        /// Store id [default: all tombstones]
+        #[arg(value_name = "STORE", value_parser = clap::value_parser!(u64).range(1..))]
+        id: Option<u64>,
+    },
+}
+
+/// The ids of the removed tombstone stores.
+#[derive(Clone, Debug, Serialize)]
+struct Removed {
+    removed: Vec<u64>,
+}
+
+impl StoreCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            StoreCommand::List => print(global.output(), &overview(&global.link()).await?.stores),
+            StoreCommand::Drain(drain) => drain.run(global).await?,
+            StoreCommand::CancelDrain(cancel) => cancel.run(global).await?,
+            StoreCommand::EvictLeader(evict) => evict.run(global).await?,
+            StoreCommand::CancelEvictLeader(cancel) => cancel.run(global).await?,
+            StoreCommand::Label(label) => label.run(global).await?,
+            StoreCommand::RemoveTombstone { id } => remove_tombstones(global, id).await?,
+        }
+        Ok(())
+    }
+}
+
+async fn remove_tombstones(global: &Global, id: Option<u64>) -> Result<(), Failure> {
+    let request = RemoveTombstonesRequest {
+        header: None,
+        store_id: id.unwrap_or_default(),
+    };
+    let answer = global.link().call_until_answered(request).await?;
+    let removed = answer.store_ids;
+    match global.output() {
+        Output::Json => output::json(&Removed { removed }),
+        Output::Table if removed.is_empty() => output::line("there are no tombstone stores"),
+        Output::Table => {
+            for store in removed {
+                output::line(&format!("removed tombstone store {store}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn print(output: Output, stores: &[Store]) {
+    let header = [
+        "store",
+        "address",
+        "state",
+        "heartbeat",
+        "slow",
+        "adds",
+        "regions",
+        "leaders",
+        "used",
+        "free",
+        "labels",
+    ];
+    output::list(output, stores, &header, |store| {
+        vec![
+            store.id.to_string(),
+            store.address.clone(),
+            store.state.clone(),
+            store.silent_ms.map_or("never".to_owned(), |ms| {
+                format!("{:.1} s ago", ms as f64 / 1e3)
+            }),
+            match store.slow_score {
+                0 => "-".to_owned(),
+                score => score.to_string(),
+            },
+            store.additions_max.to_string(),
+            store.regions.to_string(),
+            match store.is_evicted {
+                true => format!("{} (evicted)", store.leaders),
+                false => store.leaders.to_string(),
+            },
+            output::size(store.used_bytes),
+            output::size(store.available_bytes),
+            store.labels.join(","),
+        ]
+    });
+}

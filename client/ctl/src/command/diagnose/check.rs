@@ -1,0 +1,201 @@
+//! `check`: verifies that all replicas of each region hold the same data.
+//!
+//! Regions are checked one at a time, in key order. The leader's store compares the replicas at one
+//! log index and reports each replica's checksum ([`verdict`]). Before each attempt, the command
+//! asks the placement driver for the region's current range and leader. The next check starts at
+//! the end key of the region just checked, so concurrent splits, merges and leader changes leave no
+//! gap. A region that cannot be checked is retried for a while, then reported as unchecked and
+//! skipped.
+
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_client::placement::Link;
+use tinykv_proto::check::check_client::CheckClient;
+use tinykv_proto::check::{CheckRegionRequest, CheckRegionResponse, Refusal};
+use tinykv_proto::metapb;
+use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
+use tokio::time::{Instant, sleep};
+use tonic::Request;
+use tonic::transport::Endpoint;
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::status::overview_with_regions;
+use verdict::Verdict;
+
+/// Default timeout for one region. It is long because stores read the data slowly, to avoid
+/// delaying other requests.
+const REGION_TIME: Duration = Duration::from_secs(120);
+/// Timeout for connecting to a store.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// Maximum time to retry a check while the region is moving or its store is busy.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Delay between retries.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Flags of `check`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Stores compute the checksum of every replica at the same index of the region's log, in the background: \
+reads and writes continue. --timeout is the time for one region [default: 120]. Exit codes: 0 all \
+replicas are equal; 1 some differ or could not be checked; 2 unreachable.")]
+pub(crate) struct Check {
+    /// Region ids [default: all regions]
+    #[arg(
+        value_name = "REGION",
+        value_parser = clap::value_parser!(u64).range(1..),
+        conflicts_with_all = ["all", "from", "to"]
+    )]
+    ids: Vec<u64>,
+    /// Check all regions
+    #[arg(long, conflicts_with_all = ["from", "to"])]
+    all: bool,
+    /// Start at the region that contains this key, in the format of --format
+    #[arg(long, value_name = "KEY")]
+    from: Option<String>,
+    /// Check only regions with keys below this one
+    #[arg(long, value_name = "KEY")]
+    to: Option<String>,
+}
+
+/// A region's current metadata and the address of its leader.
+struct Place {
+    region: metapb::Region,
+    /// `None` while there is no leader.
+    leader: Option<String>,
+}
+
+impl Check {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let mut found = Vec::new();
+        let walked = self.walk(global, &mut found).await;
+        // Print the regions checked so far, even if the walk failed.
+        if !found.is_empty() || walked.is_ok() {
+            verdict::print(global.output(), &found);
+        }
+        walked?;
+        match found.iter().all(Verdict::is_equal) {
+            true => Ok(()),
+            false => Err(Failure::Quiet),
+        }
+    }
+
+    async fn walk(&self, global: &Global, found: &mut Vec<Verdict>) -> Result<(), Failure> {
+        let link = global.link();
+        if !self.ids.is_empty() {
+            for (id, start) in starts(&link, &self.ids).await? {
+                found.push(check(global, &link, &start, Some(id)).await?.0);
+            }
+            return Ok(());
+        }
+        let key = |text: &Option<String>| text.as_deref().map(|key| global.key(key)).transpose();
+        let (from, to) = (key(&self.from)?.unwrap_or_default(), key(&self.to)?);
+        if to.as_ref().is_some_and(|to| *to <= from) {
+            let sentence = "the range is empty: --from must be below --to";
+            return Err(Failure::Refused(sentence.to_owned()));
+        }
+        let mut start = from;
+        loop {
+            let (verdict, end) = check(global, &link, &start, None).await?;
+            found.push(verdict);
+            if end.is_empty() || to.as_ref().is_some_and(|to| *to <= end) {
+                return Ok(());
+            }
+            start = end;
+        }
+    }
+}
+
+/// Returns the start key of each region in `ids`. Fails on an unknown id, before any region is
+/// checked.
+async fn starts(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failure> {
+    let regions = overview_with_regions(link).await?.region_list;
+    let start = |id: &u64| {
+        let region = regions.iter().find(|region| region.id == *id);
+        let missing = || Failure::Refused(format!("there is no region {id}; see `region list`"));
+        Ok((*id, region.ok_or_else(missing)?.start.clone()))
+    };
+    ids.iter().map(start).collect()
+}
+
+/// Checks the region that contains the routing key `start`, and returns the verdict and the
+/// region's end key. If that region is not `wanted`, reports `wanted` as merged.
+async fn check(
+    global: &Global,
+    link: &Link,
+    start: &Bytes,
+    wanted: Option<u64>,
+) -> Result<(Verdict, Bytes), Failure> {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let Place { region, leader } = place(link, start).await?;
+        if let Some(id) = wanted
+            && id != region.id
+        {
+            let problem = format!("it was merged: its keys belong to region {} now", region.id);
+            return Ok((Verdict::unchecked(id, problem), region.end_key));
+        }
+        let answer = match leader {
+            None => Err("it has no leader".to_owned()),
+            Some(address) => ask(global, &address, region.id).await,
+        };
+        let problem = match answer {
+            Ok(answer) if answer.refusal() == Refusal::None => {
+                let end = answer.end_key.clone();
+                return Ok((Verdict::of(region.id, answer), end));
+            }
+            Ok(refused) => refused.error,
+            Err(problem) => problem,
+        };
+        if Instant::now() >= until {
+            return Ok((Verdict::unchecked(region.id, problem), region.end_key));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn place(link: &Link, start: &Bytes) -> Result<Place, Failure> {
+    let request = OverviewRequest {
+        with_regions: true,
+        start_key: start.clone(),
+        limit: 1,
+        ..OverviewRequest::default()
+    };
+    let answer = link.call_until_answered(request).await?;
+    let OverviewResponse {
+        stores, regions, ..
+    } = answer;
+    let stores = stores.into_iter().filter_map(|known| known.store);
+    let addresses: BTreeMap<u64, String> = stores.map(|store| (store.id, store.address)).collect();
+    let first = regions.into_iter().next();
+    let first = first.and_then(|known| Some((known.region?, known.leader)));
+    let (region, leader) = first.ok_or_else(|| {
+        let sentence = "the placement driver does not know all regions yet; try again";
+        Failure::Refused(sentence.to_owned())
+    })?;
+    let leader = leader.and_then(|leader| addresses.get(&leader.store_id).cloned());
+    Ok(Place { region, leader })
+}
+
+async fn ask(global: &Global, address: &str, region: u64) -> Result<CheckRegionResponse, String> {
+    let unreachable = |error: tonic::transport::Error| {
+        format!("the store of its leader, at {address}, cannot be reached: {error}")
+    };
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(unreachable)?
+        .connect_timeout(CONNECT_TIME);
+    let channel = global
+        .credentials
+        .connect(endpoint)
+        .await
+        .map_err(unreachable)?;
+    let mut request = Request::new(CheckRegionRequest { region_id: region });
+    request.set_timeout(global.timeout.unwrap_or(REGION_TIME));
+    let answer = CheckClient::new(channel).check_region(request).await;
+    let answer = answer.map_err(|status| status.message().to_owned())?;
+    Ok(answer.into_inner())
+}

@@ -1,0 +1,260 @@
+//! `doctor`: checks the cluster for conditions that may cause problems later.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use serde::Serialize;
+use tinykv_proto::explain::Vitals;
+use tokio::time::Instant;
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, count, duration};
+use crate::processes::{self, Process};
+use crate::protection;
+use crate::status::{Overview, overview};
+
+const CLOCK_DIFFERENCE_MS_MAX: i64 = 500;
+const SYNC_US_MAX: u64 = 1 << 16;
+const DISK_MS_MIN: u64 = 7 * 86_400_000;
+const OPEN_FILES_PERCENT_MAX: u64 = 80;
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    check: &'static str,
+    is_ok: bool,
+    text: String,
+}
+
+/// The health data of a process that responded.
+#[derive(Debug, Default)]
+struct Examined {
+    name: String,
+    vitals: Vitals,
+    /// Lower and upper bounds on the process's wall clock at the start of the examination.
+    clock_ms: (i64, i64),
+}
+
+pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
+    let (overview, began) = (overview(&global.link()).await?, Instant::now());
+    let examine = async |process: Process| {
+        // The first call only establishes the connection, so that the second can be timed.
+        process.examine("").await?;
+        let (asked, vitals, answered) =
+            (began.elapsed(), process.examine("").await?, began.elapsed());
+        let clock_ms = [answered, asked]
+            .map(|time| vitals.wall_clock_ms.cast_signed() - time.as_millis() as i64)
+            .into();
+        Ok::<_, Failure>(Examined {
+            name: process.name,
+            vitals,
+            clock_ms,
+        })
+    };
+    let answers = join_all(
+        processes::all(&overview, &global.credentials, global.call_timeout())
+            .into_iter()
+            .map(examine),
+    )
+    .await;
+    let silent = answers
+        .iter()
+        .filter_map(|it| it.as_ref().err())
+        .map(Failure::to_string)
+        .collect();
+    let mut findings = each("processes", silent, "all answer");
+    findings.extend(
+        of_processes(&answers.into_iter().flatten().collect::<Vec<_>>())
+            .into_iter()
+            .flatten(),
+    );
+    findings.extend(of_cluster(&overview));
+    let open = protection::warnings(&overview, &global.credentials).await;
+    findings.extend(each(
+        "ports",
+        open,
+        "all are on loopback or need an identity",
+    ));
+    output::list(
+        global.output(),
+        &findings,
+        &["check", "result", "finding"],
+        |it| {
+            vec![
+                it.check.to_owned(),
+                if it.is_ok { "ok" } else { "WARNING" }.to_owned(),
+                it.text.clone(),
+            ]
+        },
+    );
+    if findings.iter().all(|it| it.is_ok) {
+        Ok(())
+    } else {
+        Err(Failure::Quiet)
+    }
+}
+
+fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
+    let (ahead, behind) = (
+        all.iter().max_by_key(|it| it.clock_ms.0)?,
+        all.iter().min_by_key(|it| it.clock_ms.1)?,
+    );
+    let apart_ms = (ahead.clock_ms.0 - behind.clock_ms.1).max(0);
+    let slowest = all.iter().max_by_key(|it| it.vitals.sync_p99_us)?;
+    let percent = |it: &&Examined| 100 * it.vitals.open_files / it.vitals.open_files_max.max(1);
+    let fullest = all.iter().max_by_key(percent)?;
+    let versions: BTreeSet<&str> = all.iter().map(|it| it.vitals.version.as_str()).collect();
+    let (
+        sync_us,
+        Vitals {
+            open_files,
+            open_files_max,
+            ..
+        },
+    ) = (slowest.vitals.sync_p99_us, &fullest.vitals);
+    Some([
+        judge(
+            "clocks",
+            apart_ms <= CLOCK_DIFFERENCE_MS_MAX,
+            format!("{apart_ms} ms apart"),
+            &format!(
+                "{} is ahead of {}; run NTP on both",
+                ahead.name, behind.name
+            ),
+        ),
+        judge(
+            "fsync",
+            sync_us <= SYNC_US_MAX,
+            format!(
+                "p99 up to {:.1} ms on {}",
+                sync_us as f64 / 1e3,
+                slowest.name
+            ),
+            "writes wait for it; use a faster disk",
+        ),
+        judge(
+            "descriptors",
+            percent(&fullest) < OPEN_FILES_PERCENT_MAX,
+            format!("{open_files} of {open_files_max} on {}", fullest.name),
+            "raise its limit of open files",
+        ),
+        judge(
+            "versions",
+            versions.len() == 1,
+            Vec::from_iter(versions).join(", "),
+            "finish the upgrade",
+        ),
+    ])
+}
+
+fn of_cluster(overview: &Overview) -> Vec<Finding> {
+    let filling = overview
+        .stores
+        .iter()
+        .filter(|it| it.state != "tombstone")
+        .filter_map(|store| {
+            let when = match store.is_out_of_space {
+                true => "now".to_owned(),
+                false => format!(
+                    "in {}",
+                    duration(store.full_in_ms.filter(|ms| *ms < DISK_MS_MIN)?)
+                ),
+            };
+            Some(format!(
+                "store {} is full {when}: add a store, or make its disk larger",
+                store.id
+            ))
+        });
+    let stalled = overview.stores.iter().filter(|it| it.stalled_ms.is_some());
+    let stalled = stalled.map(|it| {
+        format!(
+            "the disk of store {} hangs or crawls: check it, or replace the store",
+            it.id
+        )
+    });
+    let failing = overview
+        .stores
+        .iter()
+        .filter(|it| !it.maintenance_failure.is_empty());
+    let failing = failing.map(|it| {
+        format!(
+            "store {} cannot flush or compact ({}): check its disk and the permissions of its directory",
+            it.id, it.maintenance_failure
+        )
+    });
+    let (mut findings, lacking) = (
+        each(
+            "disks",
+            filling.chain(stalled).chain(failing).collect(),
+            "none fills within a week at the recent rate",
+        ),
+        overview.regions_without_majority,
+    );
+    let failed = overview.backups.error.iter();
+    let failed = failed.map(|error| format!("the last one failed: {error}"));
+    findings.extend(each(
+        "backups",
+        failed.collect(),
+        "none has failed since the last complete one",
+    ));
+    findings.push(judge(
+        "majorities",
+        lacking == 0,
+        format!("{} without one", count(lacking, "region")),
+        "start the stores that `status` names",
+    ));
+    findings
+}
+
+fn judge(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Finding {
+    Finding {
+        check,
+        is_ok,
+        text: if is_ok {
+            found
+        } else {
+            format!("{found}: {remedy}")
+        },
+    }
+}
+
+/// Returns one finding per warning, or a single passing finding if there are no warnings.
+fn each(check: &'static str, warnings: Vec<String>, well: &str) -> Vec<Finding> {
+    let is_ok = warnings.is_empty();
+    warnings
+        .into_iter()
+        .chain(is_ok.then(|| well.to_owned()))
+        .map(|text| Finding { check, is_ok, text })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_ailment_raises_its_own_warning() {
+        let warnings = |ail: fn(&mut Examined)| {
+            let mut both = [Examined::default(), Examined::default()];
+            ail(&mut both[1]);
+            of_processes(&both)
+                .into_iter()
+                .flatten()
+                .filter(|it| !it.is_ok)
+                .map(|it| it.check)
+                .collect::<String>()
+        };
+        assert_eq!(
+            warnings(|it| it.clock_ms = (-900, 900)),
+            "",
+            "a slow answer is no wrong clock"
+        );
+        assert_eq!(warnings(|it| it.clock_ms = (-900, -800)), "clocks");
+        assert_eq!(warnings(|it| it.vitals.sync_p99_us = 200_000), "fsync");
+        assert_eq!(
+            warnings(|it| (it.vitals.open_files, it.vitals.open_files_max) = (900, 1024)),
+            "descriptors"
+        );
+        assert_eq!(warnings(|it| it.vitals.version.push('2')), "versions");
+    }
+}

@@ -1,0 +1,164 @@
+//! `explain` and `scheduler list`.
+
+use tinykv_proto::explain::{Decision, Explanation};
+use tinykv_proto::placement::{ExplainRequest, explain_request};
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output, duration, size};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Explain {
+    #[command(subcommand)]
+    subject: Subject,
+    /// Number of recent decisions to show
+    #[arg(long, value_name = "N", default_value_t = 5, global = true)]
+    limit: u32,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Subject {
+    /// Show what a region needs, and the scheduler's decisions and refusals for it
+    Region {
+        /// Region id
+        id: u64,
+    },
+    /// Show how a store's load compares with the others, and the moves to and from it
+    Store {
+        /// Store id
+        id: u64,
+    },
+    /// Show why an operator was started
+    Operator {
+        /// Operator id
+        id: u64,
+    },
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum SchedulerCommand {
+    /// List the rules in priority order, with their operator counts
+    List,
+}
+
+impl Explain {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let subject = Some(match self.subject {
+            Subject::Region { id } => explain_request::Subject::RegionId(id),
+            Subject::Store { id } => explain_request::Subject::StoreId(id),
+            Subject::Operator { id } => explain_request::Subject::OperatorId(id),
+        });
+        let Explanation {
+            notes, decisions, ..
+        } = ask(
+            global,
+            ExplainRequest {
+                header: None,
+                subject,
+                limit: self.limit,
+            },
+        )
+        .await?;
+        if global.output() == Output::Json {
+            output::json(&serde_json::json!({"notes": notes, "decisions": decisions}));
+            return Ok(());
+        }
+        notes.iter().for_each(|note| output::line(note));
+        for decision in &decisions {
+            if !notes.is_empty() {
+                output::line("");
+            }
+            print(decision);
+        }
+        Ok(())
+    }
+}
+
+impl SchedulerCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let rules = ask(global, ExplainRequest::default()).await?.rules;
+        output::list(
+            global.output(),
+            &rules,
+            &["rule", "running", "ended", "what it does"],
+            |it| {
+                vec![
+                    it.name.clone(),
+                    it.running.to_string(),
+                    it.ended.to_string(),
+                    it.purpose.clone(),
+                ]
+            },
+        );
+        Ok(())
+    }
+}
+
+async fn ask(global: &Global, request: ExplainRequest) -> Result<Explanation, Failure> {
+    Ok(global
+        .link()
+        .call_until_answered(request)
+        .await?
+        .explanation
+        .unwrap_or_default())
+}
+
+pub(crate) fn print(decision: &Decision) {
+    let Decision {
+        id,
+        region_id,
+        kind,
+        state,
+        measure,
+        ..
+    } = decision;
+    let unless = |is_left_out: bool, text: String| if is_left_out { String::new() } else { text };
+    output::line(&format!(
+        "{}{kind}{}{}: {state}",
+        unless(*id == 0, format!("operator {id}, ")),
+        unless(*region_id == 0, format!(" of region {region_id}")),
+        unless(
+            state == "planned",
+            format!(", {} ago", duration(decision.age_ms))
+        ),
+    ));
+    let inputs: Vec<String> = decision
+        .inputs
+        .iter()
+        .map(|it| format!("{} {}", it.name, it.value))
+        .collect();
+    let lines = [
+        ("because", decision.outcome.clone()),
+        ("rule", decision.rule.clone()),
+        ("inputs", inputs.join(", ")),
+        ("beside", decision.neighbours.join("; ")),
+        ("steps", decision.steps.join("; ")),
+        ("copies", unless(decision.bytes == 0, size(decision.bytes))),
+    ];
+    for (title, text) in lines.iter().filter(|(_, text)| !text.is_empty()) {
+        output::line(&format!(" {title:<8}{text}"));
+    }
+    if decision.candidates.iter().any(|it| !it.verdict.is_empty()) {
+        output::list(
+            Output::Table,
+            &decision.candidates,
+            &["store", measure, "verdict"],
+            |it| {
+                vec![
+                    it.store_id.to_string(),
+                    change(it.before, it.after),
+                    it.verdict.clone(),
+                ]
+            },
+        );
+    }
+}
+
+/// Formats a change as "12 -> 11", or as "12" if the value is unchanged.
+pub(crate) fn change(before: u32, after: u32) -> String {
+    if before == after {
+        before.to_string()
+    } else {
+        format!("{before} -> {after}")
+    }
+}

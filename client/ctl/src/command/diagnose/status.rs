@@ -1,0 +1,113 @@
+//! `status`: prints a one-screen summary of the cluster.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tinykv_proto::explain::OldLocksRequest;
+use tinykv_proto::explain::activity_client::ActivityClient;
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::status::{Overview, overview_with_probes};
+use crate::{processes, protection};
+
+/// Maximum number of operators to list, so that the output fits on one screen.
+const OPERATORS_MAX: usize = 5;
+
+/// A disk that is projected to fill up within this time gets a note.
+const DISK_MS_MIN: u64 = 86_400_000;
+
+pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
+    let mut overview = overview_with_probes(&global.link()).await?;
+    let (warnings, old_locks) = tokio::join!(
+        protection::warnings(&overview, &global.credentials),
+        old_locks(&overview, global)
+    );
+    overview.notes.extend(warnings);
+    if old_locks > 0 {
+        let locks = output::count(old_locks, "lock");
+        overview.notes.push(format!(
+            "transactions have held {locks} for over a minute: see `tinykv-ctl txn locks`"
+        ));
+    }
+    for store in &overview.stores {
+        if let Some(time) = store
+            .full_in_ms
+            .filter(|ms| *ms < DISK_MS_MIN)
+            .map(output::duration)
+        {
+            overview.notes.push(format!(
+                "the disk of store {} is full in {time} at the recent rate",
+                store.id
+            ));
+        }
+    }
+    match global.output() {
+        Output::Json => output::json(&overview),
+        Output::Table => print(&overview),
+    }
+    if overview.is_healthy() {
+        Ok(())
+    } else {
+        Err(Failure::Quiet)
+    }
+}
+
+async fn old_locks(overview: &Overview, global: &Global) -> u64 {
+    let stores = processes::all(overview, &global.credentials, Duration::from_secs(2))
+        .into_iter()
+        .filter(|it| it.store.is_some());
+    let answers = join_all(stores.map(async |it| {
+        ActivityClient::new(it.channel)
+            .old_locks(OldLocksRequest {})
+            .await
+    }))
+    .await;
+    answers
+        .into_iter()
+        .flatten()
+        .map(|it| it.get_ref().count)
+        .sum()
+}
+
+fn print(overview: &Overview) {
+    let health = if overview.healthy {
+        "healthy"
+    } else {
+        "NOT HEALTHY"
+    };
+    output::line(&format!("cluster {} is {health}", overview.cluster_id));
+    for (problem, command) in overview.problems.iter().zip(&overview.commands) {
+        output::line(&format!("  ! {problem}\n    $ {command}"));
+    }
+    for note in &overview.notes {
+        output::line(&format!("  - {note}"));
+    }
+    let replicas = match overview.replica_count == overview.replicas_wanted {
+        true => format!("{}", overview.replicas_wanted),
+        false => format!(
+            "{} (of {}: limited by the number of stores)",
+            overview.replicas_wanted, overview.replica_count
+        ),
+    };
+    output::line(&format!(
+        "regions: {}, of which {} have a leader and all replicas; replicas: {replicas}",
+        overview.regions, overview.regions_complete
+    ));
+    output::line(&overview.backups.to_string());
+    output::line("");
+    crate::command::cluster::member::print(Output::Table, &overview.members);
+    output::line("");
+    crate::command::cluster::store::print(Output::Table, &overview.stores);
+    if !overview.operators.is_empty() {
+        output::line("");
+        let (shown, rest) = overview
+            .operators
+            .split_at(overview.operators.len().min(OPERATORS_MAX));
+        crate::command::cluster::operator::print(Output::Table, shown);
+        if !rest.is_empty() {
+            output::line(&format!(" and {} more: see `operator list`", rest.len()));
+        }
+    }
+}

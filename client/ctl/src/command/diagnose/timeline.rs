@@ -1,0 +1,75 @@
+//! `timeline`: merges the events of all stores into one list. Events are sorted by age, so clock
+//! skew between stores does not matter.
+
+use std::cmp::Reverse;
+
+use futures::future::join_all;
+use tinykv_proto::explain::TimelineRequest;
+use tinykv_proto::explain::process_client::ProcessClient;
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, duration};
+use crate::processes::{self, Process};
+use crate::status::overview;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum TimelineCommand {
+    /// Show elections, epochs, refusals and snapshots, oldest first
+    Region {
+        /// Region id
+        id: u64,
+    },
+}
+
+impl TimelineCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let TimelineCommand::Region { id } = self;
+        let all = processes::all(
+            &overview(&global.link()).await?,
+            &global.credentials,
+            global.call_timeout(),
+        );
+        let ask = async |store: &Process| {
+            store.answer(
+                ProcessClient::new(store.channel.clone())
+                    .timeline(TimelineRequest { region_id: id })
+                    .await,
+            )
+        };
+        let mut events = Vec::new();
+        for answer in join_all(all.iter().filter(|it| it.store.is_some()).map(ask)).await {
+            match answer {
+                Err(Failure::Unreachable(sentence)) => {
+                    output::note(&format!("{sentence}, and is left out"))
+                }
+                answer => events.extend(answer?.events),
+            }
+        }
+        if events.is_empty() {
+            return Err(Failure::Refused(format!(
+                "no store has events of region {id}; see `region list`"
+            )));
+        }
+        events.sort_by_key(|event| Reverse(event.age_ms));
+        output::list(
+            global.output(),
+            &events,
+            &["ago", "store", "event", "what happened"],
+            |it| {
+                let ago = if it.age_ms < 600_000 {
+                    format!("{:.3}s", it.age_ms as f64 / 1e3)
+                } else {
+                    duration(it.age_ms)
+                };
+                let text = if it.times > 1 {
+                    format!("{} ({} times)", it.text, it.times)
+                } else {
+                    it.text.clone()
+                };
+                vec![ago, it.store_id.to_string(), it.kind.clone(), text]
+            },
+        );
+        Ok(())
+    }
+}

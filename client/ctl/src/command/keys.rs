@@ -1,0 +1,10 @@
+//! Commands that read and write keys.
+
+pub(crate) mod data;
+pub(crate) mod export;
+pub(crate) mod import;
+pub(crate) mod key_kind;
+pub(crate) mod lifetime;
+pub(crate) mod txn;
+pub(crate) mod update;
+pub(crate) mod watch;

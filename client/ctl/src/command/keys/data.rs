@@ -1,0 +1,419 @@
+//! `put get del scan count checksum cas`.
+
+use std::io::Read;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::json;
+use tinykv_client::walk::Direction;
+use tinykv_client::{Condition, Options, PutOptions, RawClient, Scan as ScanRequest};
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, JsonArray};
+use crate::records::{self, WrittenRecord};
+use crate::text::Format;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Put {
+    /// Key, in the format of --format
+    key: String,
+    /// Value, taken literally [default: standard input]
+    value: Option<String>,
+    /// Time to live in seconds
+    #[arg(long, value_name = "SECONDS", value_parser = crate::global::seconds)]
+    ttl: Option<Duration>,
+    /// Write only if the key does not exist
+    #[arg(long)]
+    if_absent: bool,
+}
+
+impl Put {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let key = global.key(&self.key)?;
+        let value = match self.value {
+            Some(value) => Bytes::from(value),
+            None => standard_input()?,
+        };
+        let client = connect(global);
+        let written = match (self.if_absent, self.ttl) {
+            (false, None) => client.put(key, value).await.map(|()| true),
+            (false, Some(ttl)) => client.put_with_ttl(key, value, ttl).await.map(|()| true),
+            (true, ttl) => {
+                let options = PutOptions {
+                    condition: Condition::IfAbsent,
+                    ttl,
+                    keep_expiry: false,
+                };
+                client.put_if(key, value, options).await
+            }
+        };
+        if !written? {
+            return Err(Failure::Refused(format!(
+                "not written: {} exists",
+                self.key
+            )));
+        }
+        global.answer(&json!({ "written": true }), "OK");
+        Ok(())
+    }
+}
+
+/// The key range of a command: either a prefix, or a start key and an end key.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Range {
+    /// Start key, in the format of --format [default: the first key]
+    #[arg(value_name = "FROM")]
+    from: Option<String>,
+    /// End key, exclusive [default: none]
+    #[arg(value_name = "TO", requires = "from")]
+    to: Option<String>,
+    /// All keys with this prefix
+    #[arg(long, value_name = "KEY", conflicts_with = "from")]
+    prefix: Option<String>,
+}
+
+impl Range {
+    /// Returns the start key and the exclusive end key. An empty end key means unbounded.
+    pub(crate) fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
+        let parse = |text: &Option<String>| -> Result<Bytes, Failure> {
+            text.as_ref()
+                .map_or(Ok(Bytes::new()), |text| global.key(text))
+        };
+        match &self.prefix {
+            Some(prefix) => {
+                let prefix = global.key(prefix)?;
+                let end = prefix_end(&prefix);
+                Ok((prefix, end))
+            }
+            None => Ok((parse(&self.from)?, parse(&self.to)?)),
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Get {
+    /// Keys, in the format of --format
+    #[arg(required = true)]
+    keys: Vec<String>,
+    /// Print all keys with this prefix
+    #[arg(long)]
+    prefix: bool,
+    /// Maximum number of keys, with --prefix
+    #[arg(long, value_name = "N", requires = "prefix")]
+    limit: Option<u64>,
+    /// Print keys only
+    #[arg(long, conflicts_with = "print_value_only")]
+    keys_only: bool,
+    /// Print values only
+    #[arg(long)]
+    print_value_only: bool,
+    /// Print the number of keys only
+    #[arg(long, conflicts_with_all = ["keys_only", "print_value_only"])]
+    count_only: bool,
+}
+
+impl Get {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let keys = global.keys(&self.keys)?;
+        let client = connect(global);
+        let mut found = 0u64;
+        let mut missing = 0u64;
+        let mut array = JsonArray::default();
+        let in_json = global.wants_json();
+        let mut print = |key: &Bytes, value: &Bytes| {
+            found += 1;
+            if self.count_only {
+                return;
+            }
+            if in_json {
+                let value = (!self.keys_only).then_some(&value[..]);
+                array.push(&WrittenRecord::new(key, value, None));
+                return;
+            }
+            if !self.print_value_only {
+                output::bytes(&global.format.print(key));
+            }
+            if !self.keys_only {
+                output::bytes(&value_text(global.format, value));
+            }
+        };
+        for key in keys {
+            if !self.prefix {
+                match client.get(key.clone()).await? {
+                    Some(value) => print(&key, &value),
+                    None => missing += 1,
+                }
+                continue;
+            }
+            let mut scan = client.scan(ScanRequest {
+                upper: prefix_end(&key),
+                lower: key,
+                keys_only: self.keys_only || self.count_only,
+                limit: self.limit,
+                ..ScanRequest::default()
+            });
+            while let Some((key, value)) = scan.next().await? {
+                print(&key, &value);
+            }
+        }
+        if self.count_only {
+            global.answer(&json!({ "count": found }), &found.to_string());
+        } else if in_json {
+            array.end();
+        }
+        if missing > 0 || (found == 0 && !self.count_only) {
+            return Err(Failure::Quiet);
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Del {
+    /// Keys, in the format of --format
+    #[arg(required_unless_present = "prefix")]
+    keys: Vec<String>,
+    /// Delete all keys with this prefix (an empty prefix: all keys); needs --yes
+    #[arg(long, requires = "sure", value_name = "KEY", num_args = 0..=1)]
+    prefix: Option<Vec<String>>,
+    /// Confirm the deletion
+    #[arg(long, group = "sure")]
+    yes: bool,
+    /// Only count the keys
+    #[arg(long, group = "sure")]
+    dry_run: bool,
+}
+
+impl Del {
+    /// Deletes the keys and prints how many existed. With `--prefix`, the keys are counted just
+    /// before the deletion.
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if let Some(behind) = &self.prefix {
+            // Users of etcdctl put the key before the flag.
+            let (([prefix], []) | ([], [prefix])) = (&behind[..], &self.keys[..]) else {
+                return Err(Failure::Refused(
+                    "--prefix takes exactly one key".to_owned(),
+                ));
+            };
+            let lower = global.key(prefix)?;
+            let upper = prefix_end(&lower);
+            let client = connect(global);
+            let count = client.count(lower.clone(), upper.clone()).await?;
+            if !self.dry_run {
+                client.delete_range(lower, upper).await?;
+            }
+            global.answer(&json!({ "deleted": count }), &count.to_string());
+            return Ok(());
+        }
+        let keys = global.keys(&self.keys)?;
+        let client = connect(global);
+        let count = match self.dry_run {
+            true => client.batch_get(keys).await?.len() as u64,
+            false => client.remove(keys).await?,
+        };
+        global.answer(&json!({ "deleted": count }), &count.to_string());
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Scan {
+    #[command(flatten)]
+    range: Range,
+    /// Maximum number of keys
+    #[arg(long, value_name = "N")]
+    limit: Option<u64>,
+    /// Print in descending order
+    #[arg(long)]
+    reverse: bool,
+    /// Print keys only
+    #[arg(long)]
+    keys_only: bool,
+}
+
+impl Scan {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (lower, upper) = self.range.bounds(global)?;
+        let mut scan = connect(global).scan(ScanRequest {
+            lower,
+            upper,
+            direction: if self.reverse {
+                Direction::Reverse
+            } else {
+                Direction::Forward
+            },
+            keys_only: self.keys_only,
+            limit: self.limit,
+        });
+        let mut array = JsonArray::default();
+        while let Some((key, value)) = scan.next().await? {
+            let value = (!self.keys_only).then_some(&value[..]);
+            if global.wants_json() {
+                array.push(&WrittenRecord::new(&key, value, None));
+            } else {
+                output::bytes(&scanned(global.format, &key, value));
+            }
+        }
+        if global.wants_json() {
+            array.end();
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Count {
+    #[command(flatten)]
+    range: Range,
+}
+
+impl Count {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (lower, upper) = self.range.bounds(global)?;
+        let count = connect(global).count(lower, upper).await?;
+        global.answer(&json!({ "count": count }), &count.to_string());
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Two ranges with the same keys and values have the same checksum, whatever their regions.")]
+pub(crate) struct Checksum {
+    #[command(flatten)]
+    range: Range,
+}
+
+/// The output of `checksum`.
+#[derive(Debug, Serialize)]
+struct Sum {
+    /// Sixteen hexadecimal digits.
+    crc64_xor: String,
+    keys: u64,
+    bytes: u64,
+}
+
+impl Checksum {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (lower, upper) = self.range.bounds(global)?;
+        let sum = connect(global).checksum(lower, upper).await?;
+        let sum = Sum {
+            crc64_xor: format!("{:016x}", sum.crc64_xor),
+            keys: sum.keys,
+            bytes: sum.bytes,
+        };
+        let size = output::size(sum.bytes);
+        let sentence = format!("{} over {} keys, {size}", sum.crc64_xor, sum.keys);
+        global.show(&sum, &sentence);
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Cas {
+    /// Key, in the format of --format
+    key: String,
+    /// Expected value; with --absent, the new value
+    #[arg(value_name = "EXPECTED")]
+    expected: String,
+    /// New value
+    #[arg(required_unless_present = "absent")]
+    new: Option<String>,
+    /// Write only if the key does not exist; give the new value only
+    #[arg(long, conflicts_with = "new")]
+    absent: bool,
+}
+
+impl Cas {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let key = global.key(&self.key)?;
+        let (expected, new) = match self.new {
+            Some(new) => (Some(Bytes::from(self.expected)), new),
+            None => (None, self.expected),
+        };
+        let swap = connect(global)
+            .compare_and_swap(key, expected, Bytes::from(new))
+            .await?;
+        if swap.swapped {
+            global.answer(&json!({ "swapped": true }), "OK");
+            return Ok(());
+        }
+        Err(Failure::Refused(match swap.previous {
+            None => format!("not swapped: {} does not exist", self.key),
+            Some(previous) => format!(
+                "not swapped: {} holds {}",
+                self.key,
+                String::from_utf8_lossy(&value_text(global.format, &previous))
+            ),
+        }))
+    }
+}
+
+/// Creates a client that connects lazily, so an invalid request is rejected without a connection.
+pub(crate) fn connect(global: &Global) -> RawClient {
+    let options = Options {
+        deadline: global.call_timeout(),
+    };
+    RawClient::new_with(&global.placement, options, global.credentials.clone())
+}
+
+/// Formats one line of `scan` output. In the escaped format, this is a TSV line that `import` can
+/// read.
+pub(crate) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+    let mut line = Vec::new();
+    match (format, value) {
+        (Format::Escaped, Some(value)) => records::write_line(&mut line, key, value),
+        (format, value) => {
+            line.extend(format.print(key));
+            if let Some(value) = value {
+                line.push(b'\t');
+                line.extend(format.print(value));
+            }
+        }
+    }
+    line
+}
+
+/// Formats a value for printing: unchanged, unless the format is hexadecimal.
+pub(crate) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
+    match format {
+        Format::Escaped | Format::Raw => value.to_vec(),
+        Format::Hex => format.print(value),
+    }
+}
+
+/// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
+/// unbounded.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < 0xff {
+            end.push(last + 1);
+            break;
+        }
+    }
+    Bytes::from(end)
+}
+
+fn standard_input() -> Result<Bytes, Failure> {
+    let mut value = Vec::new();
+    std::io::stdin()
+        .read_to_end(&mut value)
+        .map_err(|error| Failure::Refused(format!("standard input: {error}")))?;
+    Ok(Bytes::from(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::prefix_end;
+
+    #[test]
+    fn a_prefix_ends_before_the_next_one() {
+        assert_eq!(prefix_end(b"ab").as_ref(), b"ac");
+        assert_eq!(prefix_end(b"a\xff\xff").as_ref(), b"b");
+        assert_eq!(prefix_end(b"\xff").as_ref(), b"");
+        assert_eq!(prefix_end(b"").as_ref(), b"");
+    }
+}

@@ -1,0 +1,222 @@
+//! `export`: writes the records of a range, in key order, to a file or standard output.
+//!
+//! Only one page of the scan is held in memory, regardless of the size of the range. Each page is a
+//! snapshot of its region, but the export as a whole is not a snapshot: it may or may not include
+//! concurrent writes. Every key that exists throughout the export appears exactly once. `import`
+//! reads the output unchanged and restores each record byte for byte, with its expiry time.
+//!
+//! With `--txn`, the transactional keys are exported, all read at one timestamp (`live`). With
+//! `--data-dir`, the records are read from a stopped store (`stopped`).
+
+mod live;
+mod sink;
+mod stopped;
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::data;
+use super::key_kind::KeyKind;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::progress::{Moved, Progress};
+use crate::records::{Encoder, FileFormat, Moment, RecordFormat, Writer};
+use sink::Sink;
+
+/// Number of bytes to buffer before each write.
+const WRITE_BYTES: usize = 256 << 10;
+
+const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
+const RAW_LEFT_OUT: &str = "the raw keys; export them without --txn";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+An import restores exported records byte for byte. During concurrent writes, an export of raw keys is not \
+a snapshot of the whole range: each page of up to 1,024 records is a snapshot of its region. An export with \
+--txn is a snapshot. Keys of the other kind are left out, and the export says so.
+
+A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
+a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes.
+
+--data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
+skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
+several stores to get all regions.")]
+pub(crate) struct Export {
+    #[command(flatten)]
+    range: data::Range,
+    /// File to write, compressed if it ends in .gz or .zst; - for standard output [default: -]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Overwrite an existing file
+    #[arg(long, requires = "file")]
+    yes: bool,
+    /// Format of the records [default: from the file extension (.jsonl, .json, .csv), otherwise
+    /// tsv]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    records: Option<RecordFormat>,
+    /// Write CSV cells unchanged, even if a spreadsheet would interpret them as formulas
+    #[arg(long)]
+    no_formula_guard: bool,
+    #[command(flatten)]
+    kind: KeyKind,
+    /// Read the data directory of a stopped store instead of the cluster
+    #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
+    data_dir: Option<PathBuf>,
+}
+
+/// The summary of an export.
+#[derive(Debug, Default, Serialize)]
+struct Exported {
+    #[serde(flatten)]
+    moved: Moved,
+    /// The number of CSV cells that got a leading apostrophe.
+    #[serde(skip_serializing_if = "is_zero")]
+    guarded_cells: u64,
+    /// Descriptions of the data that was not exported.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<String>,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
+}
+
+impl Exported {
+    /// Prints a warning for each way in which the file differs from the stored data.
+    fn warn(&self) {
+        if self.guarded_cells > 0 {
+            output::note(&format!(
+                "cells that got a leading apostrophe, so that spreadsheets do not take them for \
+                 formulas: {}; import removes it, and --no-formula-guard leaves it out",
+                self.guarded_cells
+            ));
+        }
+        for what in &self.left_out {
+            output::note(&format!("not exported: {what}"));
+        }
+    }
+}
+
+impl Export {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (lower, upper) = self.range.bounds(global)?;
+        let file = self.file.filter(|file| file.as_os_str() != "-");
+        let format = FileFormat::choose(file.as_deref(), self.records).map_err(Failure::Refused)?;
+        let named = |error: io::Error| {
+            let name = file
+                .as_ref()
+                .map_or("standard output".into(), |file| file.to_string_lossy());
+            Failure::Refused(format!("{name}: {error}"))
+        };
+        let stopped = self.data_dir.as_deref().map(stopped::open).transpose()?;
+        let sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
+        let progress = Progress::new(None);
+        let batches =
+            Batches::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
+        let written = match &stopped {
+            Some(store) => stopped::copy(store, (&lower, &upper), self.kind.txn, batches),
+            None => live::copy(global, (lower, upper), &self.kind, batches).await,
+        };
+        let took = progress.finish();
+        let exported = match written {
+            Ok(exported) => exported,
+            // The reader closed the pipe, as `head` does.
+            Err(CopyError::Write(error)) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+            Err(CopyError::Write(error)) => return Err(named(error)),
+            Err(CopyError::Read(failure)) => return Err(failure),
+        };
+        exported.warn();
+        let sentence = exported.moved.sentence(took);
+        if let Some(store) = &stopped {
+            return stopped::conclude(store, exported, &sentence, global, file.is_some());
+        }
+        match (global.output(), &file) {
+            (Output::Json, Some(_)) => output::json(&exported),
+            _ => output::note(&format!("exported {sentence}")),
+        }
+        Ok(())
+    }
+}
+
+enum CopyError {
+    /// The records could not be read, or cannot be represented in the output format.
+    Read(Failure),
+    Write(io::Error),
+}
+
+impl CopyError {
+    fn read(error: impl Into<Failure>) -> CopyError {
+        CopyError::Read(error.into())
+    }
+}
+
+/// A buffer that encodes records and writes them in batches.
+struct Batches<'a> {
+    writer: Writer,
+    output: Encoder<Sink>,
+    progress: &'a Progress,
+    text: Vec<u8>,
+    moved: Moved,
+}
+
+impl<'a> Batches<'a> {
+    fn new(
+        format: FileFormat,
+        guards_formulas: bool,
+        sink: Sink,
+        progress: &'a Progress,
+    ) -> io::Result<Batches<'a>> {
+        let mut text = Vec::with_capacity(WRITE_BYTES * 2);
+        Ok(Batches {
+            writer: Writer::begin(format, guards_formulas, &mut text),
+            output: Encoder::new(sink, format.compression)?,
+            progress,
+            text,
+            moved: Moved::default(),
+        })
+    }
+
+    fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<Moment>,
+    ) -> Result<(), CopyError> {
+        self.writer
+            .add(&mut self.text, key, value, expires_at)
+            .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+        self.moved.add(key, value);
+        match self.text.len() >= WRITE_BYTES {
+            true => self.write(),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes the remaining records and completes the file.
+    fn finish(mut self) -> Result<Exported, CopyError> {
+        self.writer.end(&mut self.text);
+        self.write()?;
+        self.output
+            .finish()
+            .and_then(Sink::complete)
+            .map_err(CopyError::Write)?;
+        Ok(Exported {
+            moved: self.moved,
+            guarded_cells: self.writer.guarded,
+            left_out: Vec::new(),
+        })
+    }
+
+    fn write(&mut self) -> Result<(), CopyError> {
+        self.output
+            .write_all(&self.text)
+            .map_err(CopyError::Write)?;
+        let written = self.text.len() as u64;
+        self.progress.advance(written, self.moved.records);
+        self.text.clear();
+        Ok(())
+    }
+}

@@ -1,0 +1,77 @@
+//! Exports the records of a running cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_client::Scan;
+
+use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
+use crate::command::keys::data;
+use crate::command::keys::key_kind::KeyKind;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::records::Moment;
+
+/// Timeout for checking whether the range has keys of the other kind (raw or transactional).
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Writes the records of a range, and reports whether the range has keys of the other kind.
+pub(super) async fn copy(
+    global: &Global,
+    (lower, upper): (Bytes, Bytes),
+    kind: &KeyKind,
+    mut batches: Batches<'_>,
+) -> Result<Exported, CopyError> {
+    let range = Scan {
+        lower,
+        upper,
+        ..Scan::default()
+    };
+    if kind.txn {
+        let client = kind.connect(global).await.map_err(CopyError::read)?;
+        let snapshot = client.snapshot().await.map_err(CopyError::read)?;
+        let mut scan = snapshot.scan(range.clone());
+        while let Some((key, value)) = scan.next().await.map_err(CopyError::read)? {
+            batches.add(&key, &value, None)?;
+        }
+    } else {
+        let mut scan = data::connect(global).scan_with_expiry(range.clone());
+        while let Some(page) = scan.next_page().await.map_err(CopyError::read)? {
+            let now = Moment::now();
+            for (key, value, left) in page {
+                batches.add(&key, &value, left.map(|left| now.after(left)))?;
+            }
+        }
+    }
+    let mut exported = batches.finish()?;
+    let other = if kind.txn {
+        RAW_LEFT_OUT
+    } else {
+        TRANSACTIONAL_LEFT_OUT
+    };
+    if kind.keyspace.is_none() {
+        match tokio::time::timeout(PROBE_TIMEOUT, has_other_keys(global, range, kind)).await {
+            Ok(Ok(false)) => {}
+            Ok(Ok(true)) => exported.left_out.push(other.to_owned()),
+            // The user may lack permission to read those keys, or a lock may block the read.
+            Ok(Err(_)) | Err(_) => exported.left_out.push(format!("if there are any, {other}")),
+        }
+    }
+    Ok(exported)
+}
+
+async fn has_other_keys(global: &Global, range: Scan, kind: &KeyKind) -> Result<bool, Failure> {
+    let first = Scan {
+        limit: Some(1),
+        ..range
+    };
+    if kind.txn {
+        let page = data::connect(global)
+            .scan_with_expiry(first)
+            .next_page()
+            .await?;
+        return Ok(page.is_some_and(|page| !page.is_empty()));
+    }
+    let snapshot = kind.connect(global).await?.snapshot().await?;
+    Ok(snapshot.scan(first).next().await?.is_some())
+}

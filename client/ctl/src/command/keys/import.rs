@@ -1,0 +1,436 @@
+//! `import`: writes records from a file or standard input in concurrent batches.
+//!
+//! A thread reads records into batches ([`read`]). A window decides which batches may be in flight
+//! together, so that the last record of a key wins ([`window`]). Two modules track the outcome of
+//! each batch ([`fate`]) and the prefix of the input that is fully written ([`done`]). This module
+//! moves batches between them. A file is validated completely before the first write ([`check`]).
+//!
+//! A rejected record stops the import: the command stops reading, waits for the batches in flight,
+//! and reports the written, undetermined and unwritten records. An undetermined record, whose write
+//! may or may not have been applied, does not stop the import. With `--resend`, such a record is
+//! sent again with the same value while later batches with its key are still held back. No other
+//! code resends undetermined writes. The report counts undetermined records rather than keys: even
+//! if a later record of the same key was written, the earlier write may still arrive and overwrite
+//! it.
+
+mod check;
+mod choices;
+mod done;
+mod fate;
+mod read;
+mod source;
+mod target;
+mod window;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::data;
+use super::key_kind::KeyKind;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output::{self, Output};
+use crate::progress::{Moved, Progress, records};
+use crate::records::{Moment, Record};
+use crate::signals::Signals;
+use check::Checked;
+use choices::Reading;
+use done::Done;
+use fate::Fate;
+use read::{Batch, Plan, Told};
+use source::Source;
+use target::Target;
+use window::Window;
+
+/// Maximum number of ranges of undetermined lines to print.
+const RUNS_MAX: usize = 20;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Tables: TSV and CSV; the first row may name the columns [default: key, value].
+JSON: {\"key\":\"a\",\"value\":\"b\"} on lines or in an array, with key_base64 and value_base64 for \
+binary data; also the output of `etcdctl get -w json`.
+An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
+Files compressed with gzip or zstd are decompressed.
+
+A file is checked first, and nothing is written if it has an error. A pipe is written as it is read, \
+up to the first error. If a key occurs several times, its last record wins.")]
+pub(crate) struct Import {
+    /// File to read; - for standard input [default: -]
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Write nothing; show what would be written and all errors
+    #[arg(long)]
+    check: bool,
+    /// Number of leading records to skip; an interrupted import prints the number to resume from
+    #[arg(
+        long,
+        value_name = "RECORDS",
+        default_value = "0",
+        hide_default_value = true
+    )]
+    skip: u64,
+    /// Number of batches to write concurrently
+    #[arg(long, value_name = "N", default_value = "4", value_parser = clap::value_parser!(u8).range(1..=64))]
+    concurrency: u8,
+    /// Resend undetermined records (the connection was lost before the response); by default they
+    /// are only counted, and their line numbers printed
+    #[arg(long)]
+    resend: bool,
+    #[command(flatten)]
+    kind: KeyKind,
+    #[command(flatten)]
+    reading: Reading,
+}
+
+impl Import {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let path = self.file.as_deref().filter(|file| file.as_os_str() != "-");
+        let name = path.map_or("standard input".into(), |path| path.to_string_lossy());
+        let wrong = |error| Failure::Refused(format!("{name}: {error}"));
+        let source = Source::open(path).map_err(wrong)?;
+        let start = |plan| {
+            let (input, patience) = source.input()?;
+            read::start(input, patience, self.reading.choices(), plan)
+        };
+        let mut account = Account::default();
+        let mut text_bytes = None;
+        if self.check || source.is_file() {
+            let to_the_end = Plan {
+                skip: 0,
+                to_the_end: true,
+                is_transactional: self.kind.txn,
+            };
+            let progress = Progress::new(source.bytes);
+            let checked = Checked::read(start(to_the_end).map_err(wrong)?, &progress).await;
+            progress.finish();
+            warn(&checked.warnings);
+            let problems = checked.problems();
+            if self.check {
+                checked.print(global.output());
+                return problems.map_or(Ok(()), |problems| Err(Failure::Refused(problems)));
+            }
+            if let Some(problems) = problems {
+                account.print(global.output(), Duration::ZERO);
+                let sentence = format!("{problems}\nnothing was written");
+                return Err(Failure::Refused(sentence));
+            }
+            text_bytes = Some(checked.text_bytes);
+        }
+        account.done = Done::new(self.skip);
+        let plan = Plan {
+            skip: self.skip,
+            to_the_end: false,
+            is_transactional: self.kind.txn,
+        };
+        let batches = start(plan).map_err(wrong)?;
+        let target = match self.kind.txn {
+            true => Target::Transactional(self.kind.connect(global).await?),
+            false => Target::Raw(data::connect(global)),
+        };
+        let mut import = Running {
+            target,
+            warnings: Vec::new(),
+            resend: self.resend,
+            window: Window::new(usize::from(self.concurrency)),
+            progress: Progress::new(text_bytes),
+            account,
+            end: None,
+        };
+        import.drive(batches, Signals::listen()?).await;
+        import.target.settle().await;
+        let took = import.progress.finish();
+        if !source.is_file() {
+            warn(&import.warnings);
+        }
+        import.account.print(global.output(), took);
+        let failure = match import.end {
+            Some(failure) => failure,
+            None => match import.account.verdict() {
+                Ok(()) => return Ok(()),
+                Err(failure) => failure,
+            },
+        };
+        Err(failure.and(&import.account.what_is_left()))
+    }
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        output::note(&format!("warning: {warning}"));
+    }
+}
+
+/// The state of a running import.
+struct Running {
+    target: Target,
+    warnings: Vec<String>,
+    resend: bool,
+    window: Window,
+    progress: Progress,
+    account: Account,
+    /// The failure that stopped the import, if any.
+    end: Option<Failure>,
+}
+
+impl Running {
+    /// Reads and writes batches until the input ends or the import is stopped. Returns once no
+    /// batch is in flight.
+    async fn drive(&mut self, mut batches: mpsc::Receiver<Told>, mut signals: Signals) {
+        let mut under_way = FuturesUnordered::new();
+        let mut next: Option<Batch> = None;
+        let mut more = true;
+        loop {
+            if self.end.is_some() {
+                next = None;
+                more = false;
+            }
+            if let Some(batch) = next.take() {
+                if self.window.admits(&batch) {
+                    self.window.start(&batch);
+                    under_way.push(self.target.clone().write(batch, self.resend));
+                } else {
+                    next = Some(batch);
+                }
+            }
+            if !more && next.is_none() && under_way.is_empty() {
+                return;
+            }
+            tokio::select! {
+                Some((batch, fate)) = under_way.next() => {
+                    self.window.finish(&batch);
+                    self.on_written(&batch, fate);
+                }
+                read = batches.recv(), if more && next.is_none() => match read {
+                    Some(Told::Batch(mut batch)) => {
+                        self.account.leave_out_expired(&mut batch);
+                        next = Some(batch);
+                    }
+                    Some(Told::Problem(problem)) => {
+                        self.end_with(Failure::Refused(problem.to_string()));
+                    }
+                    Some(Told::Layout(outcome)) => self.warnings = outcome.warnings,
+                    None => more = false,
+                },
+                () = signals.next(), if more => {
+                    self.end_with(Failure::Refused("interrupted".to_owned()));
+                }
+            }
+        }
+    }
+
+    fn on_written(&mut self, batch: &Batch, fate: Fate) {
+        self.account.add(batch, &fate);
+        self.progress
+            .advance(batch.text_bytes, self.account.done.records());
+        if let Some(failure) = fate.refused {
+            self.end_with(failure);
+        }
+    }
+
+    /// Stops the import. Only the first failure is kept and printed.
+    fn end_with(&mut self, failure: Failure) {
+        self.end.get_or_insert(failure);
+    }
+}
+
+/// The outcome of all records so far.
+#[derive(Debug, Default)]
+struct Account {
+    written: Moved,
+    undetermined: u64,
+    not_written: u64,
+    /// Number of resent records, counting every resend.
+    resent: u64,
+    /// Number of records that expired before they could be written.
+    expired: u64,
+    /// The prefix of the input that is fully written.
+    done: Done,
+    /// The first and last line of each range of undetermined records, for up to [`RUNS_MAX`]
+    /// ranges.
+    runs: Vec<(u64, u64)>,
+    doubt: Option<String>,
+}
+
+/// The JSON summary of an import.
+#[derive(Serialize)]
+struct Summary {
+    #[serde(flatten)]
+    written: Moved,
+    undetermined: u64,
+    not_written: u64,
+    resent: u64,
+    expired: u64,
+    /// The value of `--skip` that resumes this import.
+    next_skip: u64,
+    seconds: f64,
+}
+
+impl Account {
+    fn leave_out_expired(&mut self, batch: &mut Batch) {
+        if batch
+            .records
+            .iter()
+            .all(|record| record.expires_at.is_none())
+        {
+            return;
+        }
+        let now = Moment::now();
+        let before = batch.records.len();
+        let lives = |record: &Record| record.expires_at.is_none_or(|at| at > now);
+        batch.records.retain(lives);
+        self.expired += (before - batch.records.len()) as u64;
+    }
+
+    fn add(&mut self, batch: &Batch, fate: &Fate) {
+        if fate.undetermined.is_empty() && fate.not_written.is_empty() {
+            self.done.add(batch.before, batch.end);
+        }
+        for record in &batch.records {
+            if fate.undetermined.contains(&record.key) {
+                self.undetermined += 1;
+                self.add_line(record.line);
+            } else if fate.not_written.contains(&record.key) {
+                self.not_written += 1;
+            } else {
+                self.written.add(&record.key, &record.value);
+            }
+        }
+        self.resent += fate.resent;
+        if self.doubt.is_none() {
+            self.doubt.clone_from(&fate.doubt);
+        }
+    }
+
+    fn add_line(&mut self, line: u64) {
+        if let Some((_, last)) = self.runs.last_mut()
+            && *last + 1 == line
+        {
+            *last = line;
+        } else if self.runs.len() < RUNS_MAX {
+            self.runs.push((line, line));
+        }
+    }
+
+    /// Fails with exit code 2 if any record is undetermined.
+    fn verdict(&self) -> Result<(), Failure> {
+        if self.undetermined == 0 {
+            return Ok(());
+        }
+        Err(Failure::Unreachable(format!(
+            "{} are undetermined: they may have been written or not. Import the same file again, or use \
+             --resend next time\n{}",
+            self.undetermined_lines(),
+            self.doubt.as_deref().unwrap_or("no answer came")
+        )))
+    }
+
+    /// Describes how many records were written and which `--skip` value resumes the import.
+    fn what_is_left(&self) -> String {
+        let written = records(self.written.records);
+        let were = if self.written.records == 1 {
+            "was"
+        } else {
+            "were"
+        };
+        match self.done.records() {
+            0 => format!("{written} {were} written"),
+            done => format!(
+                "{written} {were} written; to resume, run the command again with --skip {done}"
+            ),
+        }
+    }
+
+    /// Describes the undetermined records, as in "1025 records (lines 1-1024, 2000)".
+    fn undetermined_lines(&self) -> String {
+        let mut runs = self.runs.clone();
+        runs.sort_unstable();
+        let told: u64 = runs.iter().map(|(first, last)| last - first + 1).sum();
+        let run = |(first, last): &(u64, u64)| match first == last {
+            true => first.to_string(),
+            false => format!("{first}-{last}"),
+        };
+        let lines: Vec<String> = runs.iter().map(run).collect();
+        let others = match self.undetermined - told {
+            0 => String::new(),
+            others => format!(" and {others} others"),
+        };
+        let word = if self.undetermined == 1 {
+            "line"
+        } else {
+            "lines"
+        };
+        format!(
+            "{} ({word} {}{others})",
+            records(self.undetermined),
+            lines.join(", ")
+        )
+    }
+
+    fn print(&self, output: Output, took: Duration) {
+        if output == Output::Json {
+            output::json(&Summary {
+                written: self.written,
+                undetermined: self.undetermined,
+                not_written: self.not_written,
+                resent: self.resent,
+                expired: self.expired,
+                next_skip: self.done.records(),
+                seconds: took.as_secs_f64(),
+            });
+            return;
+        }
+        output::line(&format!(
+            "imported {}, {} undetermined",
+            self.written.sentence(took),
+            self.undetermined
+        ));
+        if self.resent > 0 {
+            output::line(&format!("resent: {}", records(self.resent)));
+        }
+        if self.expired > 0 {
+            output::line(&format!("expired, not written: {}", records(self.expired)));
+        }
+        if self.not_written > 0 {
+            output::line(&format!("refused: {}", records(self.not_written)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn the_account_names_lines_in_runs() {
+        let mut batch = Batch::default();
+        let mut fate = Fate::default();
+        for line in 1..=60 {
+            let key = Bytes::from(line.to_string());
+            if line <= 4 || line % 2 == 0 {
+                fate.undetermined.insert(key.clone());
+            }
+            batch.push(Record {
+                line,
+                key,
+                value: Bytes::from_static(b"v"),
+                expires_at: None,
+                text_bytes: 5,
+            });
+        }
+        let mut account = Account::default();
+        account.add(&batch, &fate);
+        assert_eq!(account.undetermined, 32);
+        assert_eq!(account.written.records, 28);
+        let told = account.undetermined_lines();
+        assert!(told.starts_with("32 records (lines 1-4, 6, 8, "), "{told}");
+        assert!(told.ends_with(" 42 and 9 others)"), "{told}");
+        assert_eq!(account.verdict().expect_err("lost").exit_code(), 2);
+    }
+}

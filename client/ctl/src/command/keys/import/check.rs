@@ -1,0 +1,156 @@
+//! Validates a whole file before anything is written, and reports its contents and errors.
+
+use std::fmt::Write;
+
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::read::{Batch, Told};
+use crate::output::{self, Output};
+use crate::progress::{Moved, Progress, records};
+use crate::records::{Moment, Problem, WrittenRecord};
+
+/// Maximum number of records in the preview.
+const SHOWN_MAX: usize = 10;
+
+/// Maximum number of characters per record in the table preview.
+const SHOWN_CHARACTERS: usize = 100;
+
+/// Maximum number of distinct problems to report. Further problems are only counted.
+const PROBLEMS_MAX: usize = 20;
+
+/// The result of validating a file.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Checked {
+    #[serde(flatten)]
+    moved: Moved,
+    /// Number of expired records, which are not written.
+    expired: u64,
+    /// A description of the format in which the file was read.
+    read_as: String,
+    /// Signs that the file is incomplete or was misread.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
+    /// The first records.
+    first: Vec<WrittenRecord>,
+    problems: Vec<Found>,
+    /// Number of lines that are not valid records.
+    wrong: u64,
+    /// The first records, formatted for table output.
+    #[serde(skip)]
+    shown: Vec<String>,
+    /// Size of the text in bytes.
+    #[serde(skip)]
+    pub(super) text_bytes: u64,
+}
+
+/// A problem, with its first location and its number of occurrences.
+#[derive(Debug, Serialize)]
+struct Found {
+    line: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    column: Option<u64>,
+    what: String,
+    times: u64,
+}
+
+impl Checked {
+    /// Consumes the reader's messages until the end of the input.
+    pub(super) async fn read(mut told: mpsc::Receiver<Told>, progress: &Progress) -> Checked {
+        let mut checked = Checked::default();
+        let now = Moment::now();
+        while let Some(told) = told.recv().await {
+            match told {
+                Told::Batch(batch) => {
+                    checked.add(&batch, now);
+                    progress.advance(batch.text_bytes, checked.moved.records);
+                }
+                Told::Problem(problem) => checked.add_problem(problem),
+                Told::Layout(outcome) => {
+                    (checked.read_as, checked.warnings) = (outcome.layout, outcome.warnings)
+                }
+            }
+        }
+        checked
+    }
+
+    fn add(&mut self, batch: &Batch, now: Moment) {
+        self.text_bytes += batch.text_bytes;
+        for record in &batch.records {
+            if record.expires_at.is_some_and(|at| at <= now) {
+                self.expired += 1;
+                continue;
+            }
+            self.moved.add(&record.key, &record.value);
+            if self.first.len() < SHOWN_MAX {
+                let (key, value, expires_at) = (&record.key, &record.value, record.expires_at);
+                self.first
+                    .push(WrittenRecord::new(key, Some(value), expires_at));
+                let mut line = Vec::new();
+                crate::records::write_line(&mut line, key, value);
+                let line = String::from_utf8_lossy(&line);
+                self.shown
+                    .push(line.chars().take(SHOWN_CHARACTERS).collect());
+            }
+        }
+    }
+
+    fn add_problem(&mut self, problem: Problem) {
+        self.wrong += 1;
+        let Problem {
+            line, column, what, ..
+        } = problem;
+        if let Some(found) = self.problems.iter_mut().find(|found| found.what == what) {
+            found.times += 1;
+        } else if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(Found {
+                line,
+                column,
+                what,
+                times: 1,
+            });
+        }
+    }
+
+    /// Returns the problems, one per line, or `None` if there are none.
+    pub(super) fn problems(&self) -> Option<String> {
+        let mut text = String::new();
+        for found in &self.problems {
+            let problem = Problem::at(found.line, found.column, found.what.clone());
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{problem}");
+            let _ = match found.times - 1 {
+                0 => writeln!(text),
+                1 => writeln!(text, " (and in 1 more line)"),
+                more => writeln!(text, " (and in {more} more lines)"),
+            };
+        }
+        let told: u64 = self.problems.iter().map(|found| found.times).sum();
+        if self.wrong > told {
+            let _ = writeln!(text, "and {} other problems", self.wrong - told);
+        }
+        (!text.is_empty()).then(|| text.trim_end().to_owned())
+    }
+
+    pub(super) fn print(&self, output: Output) {
+        if output == Output::Json {
+            output::json(self);
+            return;
+        }
+        output::line(&format!(
+            "would write {}, {}; read as {}",
+            records(self.moved.records),
+            output::size(self.moved.bytes),
+            self.read_as
+        ));
+        if self.expired > 0 {
+            output::line(&format!("expired, not written: {}", records(self.expired)));
+        }
+        for line in &self.shown {
+            output::line(&format!("  {line}"));
+        }
+        if self.moved.records > self.shown.len() as u64 {
+            output::line("  …");
+        }
+    }
+}

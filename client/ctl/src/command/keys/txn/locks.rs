@@ -1,0 +1,115 @@
+//! `txn locks | resolve`.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::json;
+use tinykv_client::{HeldLock, TransactionClient, TransactionState};
+
+use super::time;
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::output;
+use crate::records::Moment;
+use crate::text::{Format, shortened};
+
+/// Default maximum number of locks to list.
+const LIMIT: usize = 1_000;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Locks {
+    /// Only locks of transactions that started at least TIME ago, such as 10s
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    older_than: Duration,
+    /// Maximum number of locks
+    #[arg(long, value_name = "N", default_value_t = LIMIT)]
+    limit: usize,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Resolve {
+    /// Only locks of transactions that started at least TIME ago, such as 10s
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    older_than: Duration,
+}
+
+/// A row of `txn locks`.
+#[derive(Debug, Serialize)]
+struct Printed {
+    key: String,
+    primary: String,
+    /// The start timestamp, which identifies the transaction.
+    start: u64,
+    began: String,
+    age_ms: u64,
+    life_ms: u64,
+    state: String,
+}
+
+impl Printed {
+    fn new(format: Format, lock: &HeldLock) -> Printed {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(&format.print(bytes)).into_owned();
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        Printed {
+            key: text(&lock.key),
+            primary: text(&lock.primary),
+            start: lock.start.0,
+            began: Moment::new(lock.start.unix_ms()).to_string(),
+            age_ms: ms(lock.age),
+            life_ms: ms(lock.life),
+            state: match lock.state {
+                TransactionState::Open => "open".to_owned(),
+                TransactionState::Committed(at) => format!("committed at {at}"),
+                TransactionState::RolledBack => "rolled back".to_owned(),
+                _ => "unknown".to_owned(),
+            },
+        }
+    }
+}
+
+impl Locks {
+    pub(super) async fn run(
+        self,
+        global: &Global,
+        client: &TransactionClient,
+    ) -> Result<(), Failure> {
+        let locks = client.locks(self.older_than, self.limit).await?;
+        let printed = locks.iter().map(|lock| Printed::new(global.format, lock));
+        let printed: Vec<Printed> = printed.collect();
+        let header = [
+            "key",
+            "primary",
+            "transaction",
+            "began",
+            "age",
+            "life",
+            "state",
+        ];
+        output::list(global.output(), &printed, &header, |lock| {
+            let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1e3);
+            vec![
+                shortened(&lock.key),
+                shortened(&lock.primary),
+                lock.start.to_string(),
+                lock.began.clone(),
+                seconds(lock.age_ms),
+                seconds(lock.life_ms),
+                lock.state.clone(),
+            ]
+        });
+        Ok(())
+    }
+}
+
+impl Resolve {
+    /// Resolves locks and prints how many were removed.
+    pub(super) async fn run(
+        self,
+        global: &Global,
+        client: &TransactionClient,
+    ) -> Result<(), Failure> {
+        let resolved = client.resolve_locks(self.older_than).await?;
+        global.answer(&json!({ "resolved": resolved }), &resolved.to_string());
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! `incr append`: read-modify-write updates, which the store evaluates when it applies them.
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::data;
+use crate::failure::Failure;
+use crate::global::Global;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+The value is decimal text, as in Redis; a missing key counts as 0. Prints the new value.")]
+pub(crate) struct Incr {
+    /// Key, in the format of --format
+    key: String,
+    /// Number to add
+    #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
+    delta: i64,
+}
+
+impl Incr {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let key = global.key(&self.key)?;
+        let sum = data::connect(global).increment(key, self.delta).await?;
+        global.answer(&json!({ "value": sum }), &sum.to_string());
+        Ok(())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "A missing key counts as empty. Prints the new length in bytes.")]
+pub(crate) struct Append {
+    /// Key, in the format of --format
+    key: String,
+    /// Value to append, taken literally
+    value: String,
+}
+
+impl Append {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let key = global.key(&self.key)?;
+        let length = data::connect(global)
+            .append(key, Bytes::from(self.value))
+            .await?;
+        global.answer(&json!({ "length": length }), &length.to_string());
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! `auth enable | disable | status`, and the two calls shared by all access policy commands.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tinykv_access::{Change, Policy};
+use tinykv_client::placement::CallError;
+use tinykv_proto::security::{ChangePolicyRequest, GetPolicyRequest};
+use tokio::time::{sleep, timeout};
+
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::protection::survey;
+use crate::status::overview;
+
+/// Maximum time to wait until all processes enforce a change, and the polling interval.
+const FOLLOW_TIME_MAX: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that processes need to pick up a policy change from the placement driver.
+const FOLLOW_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum AuthCommand {
+    /// Enforce grants. All processes need certificates, and you must be an administrator
+    Enable,
+    /// Stop enforcing grants; users and roles are kept
+    Disable,
+    /// Show whether grants are enforced
+    Status,
+}
+
+impl AuthCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let is_enabled = match self {
+            AuthCommand::Enable => {
+                let processes = survey(&overview(&global.link()).await?, &global.credentials).await;
+                if let Some((name, _)) = processes
+                    .iter()
+                    .find(|(_, it)| !it.as_ref().is_some_and(|it| it.has_tls))
+                {
+                    return Err(Failure::Refused(format!(
+                        "{name} does not answer over TLS, and would be locked out: start it with --tls-ca, \
+                         --tls-cert and --tls-key first"
+                    )));
+                }
+                change(global, &[Change::Enable]).await.map(|_| true)?
+            }
+            AuthCommand::Disable => change(global, &[Change::Disable]).await.map(|_| false)?,
+            AuthCommand::Status => policy(global).await?.is_enabled,
+        };
+        let state = if is_enabled { "enabled" } else { "disabled" };
+        global.show(
+            &json!({ "enabled": is_enabled }),
+            &format!("authentication is {state}"),
+        );
+        Ok(())
+    }
+}
+
+/// Fetches the access policy, without the hashes of secrets.
+pub(crate) async fn policy(global: &Global) -> Result<Policy, Failure> {
+    let answer = global
+        .link()
+        .call_until_answered(GetPolicyRequest::default())
+        .await?;
+    Policy::decode(&answer.policy).ok_or_else(|| {
+        Failure::Refused("the cluster is of a later release: use its tinykv-ctl".to_owned())
+    })
+}
+
+/// Changes the policy and waits for all processes to apply it, so that the next command can rely on
+/// the change. Returns the new revision.
+pub(crate) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Failure> {
+    let link = global.link();
+    let cluster = overview(&link).await?;
+    let request = ChangePolicyRequest {
+        header: None,
+        steps: Change::encode(steps).into(),
+    };
+    let revision = match link.call_until_answered(request).await {
+        Err(error @ CallError::Undetermined { .. }) => {
+            return Err(Failure::Unreachable(format!("{error}; see `user list`")));
+        }
+        answer => answer?.revision,
+    };
+    // Do not poll: the change may have invalidated the caller's own secret, and further calls with
+    // it would count as failed logins.
+    if global.credentials.authorization().is_some()
+        && steps
+            .iter()
+            .any(|it| matches!(it, Change::DropOldSecret(_)))
+    {
+        sleep(FOLLOW_TIME).await;
+        return Ok(revision);
+    }
+    let followed = async {
+        loop {
+            let mut answers = survey(&cluster, &global.credentials)
+                .await
+                .into_iter()
+                .filter_map(|it| it.1);
+            if answers.all(|it| !it.has_tls || it.revision >= revision) {
+                return;
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    };
+    if timeout(FOLLOW_TIME_MAX, followed).await.is_err() {
+        crate::output::note("some processes do not have the change yet: see `tinykv-ctl status`");
+    }
+    Ok(revision)
+}
+
+/// Changes the policy and prints the result.
+pub(crate) async fn change_and_show(global: &Global, steps: &[Change]) -> Result<(), Failure> {
+    let revision = change(global, steps).await?;
+    let done: Vec<String> = steps.iter().map(Change::to_string).collect();
+    global.show(
+        &json!({ "revision": revision, "done": done }),
+        &format!("done: {}", done.join("; ")),
+    );
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! `cert init | issue | rotate | retire`.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use crate::authority::{self, ADMIN, Authority, CA, DAYS, PROCESS};
+use crate::failure::Failure;
+use crate::global::Global;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Cert {
+    /// Directory of the authority and its certificates
+    #[arg(long, value_name = "DIR", default_value = "certs", global = true)]
+    dir: PathBuf,
+    #[command(subcommand)]
+    command: CertCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum CertCommand {
+    /// Create a certificate authority: ca.crt and ca.key
+    Init {
+        /// Also issue two certificates: `process`, for stores and placement members on these hosts,
+        /// and the user certificate `admin`
+        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
+        host: Vec<String>,
+    },
+    /// Issue a certificate: NAME.crt and NAME.key
+    Issue {
+        /// Name of the user or the process
+        #[arg(value_parser = authority::name)]
+        name: String,
+        /// Issue a process certificate, for stores and placement members on these hosts. Such a
+        /// certificate has all permissions
+        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
+        host: Vec<String>,
+        /// Validity period in days
+        #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u16).range(1..))]
+        days: u16,
+        /// Replace existing files; the hosts are kept unless --host is given
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Create a new authority; ca.crt also trusts the previous one until `cert retire`
+    Rotate,
+    /// Remove previous authorities from ca.crt
+    Retire,
+}
+
+impl Cert {
+    pub(crate) fn run(self, global: &Global) -> Result<(), Failure> {
+        let authority = Authority(&self.dir);
+        let files = |name: &str| vec![authority.certificate(name), authority.key(name)];
+        let absent = |name: &str, way_out: &str| match authority.has(name) {
+            true => Err(Failure::Refused(format!(
+                "{} or its key exists: {way_out}",
+                authority.certificate(name).display()
+            ))),
+            false => Ok(()),
+        };
+        let (written, advice) = match self.command {
+            CertCommand::Init { host } => {
+                let names = if host.is_empty() {
+                    &[CA][..]
+                } else {
+                    &[CA, PROCESS, ADMIN]
+                };
+                names.iter().try_for_each(|name| {
+                    absent(name, "give another --dir, or use `cert rotate`")
+                })?;
+                authority.create("")?;
+                if !host.is_empty() {
+                    authority.issue(PROCESS, &host, DAYS)?;
+                    authority.issue(ADMIN, &[], DAYS)?;
+                }
+                (
+                    names.iter().flat_map(|name| files(name)).collect(),
+                    "keep ca.key away from the cluster's hosts",
+                )
+            }
+            CertCommand::Issue {
+                name,
+                host,
+                days,
+                replace,
+            } => {
+                if !replace {
+                    absent(&name, "give --replace to renew it")?;
+                }
+                let host = authority.renewed_hosts(&name, host)?;
+                authority.issue(&name, &host, days)?;
+                match host.is_empty() {
+                    true => (files(&name), "it identifies the user of that name"),
+                    false => (
+                        files(&name),
+                        "it may do everything, so give it to stores and placement members only",
+                    ),
+                }
+            }
+            CertCommand::Rotate => {
+                authority.create(&authority.trusted()?)?;
+                (
+                    files(CA),
+                    "copy ca.crt to all processes and clients before any new certificate",
+                )
+            }
+            CertCommand::Retire => {
+                authority.retire()?;
+                (
+                    vec![authority.certificate(CA)],
+                    "copy it to all processes and clients",
+                )
+            }
+        };
+        let written: Vec<String> = written
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
+        global.show(
+            &json!({ "written": written }),
+            &format!("wrote {}; {advice}", written.join(", ")),
+        );
+        Ok(())
+    }
+}

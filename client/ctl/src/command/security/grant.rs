@@ -1,0 +1,104 @@
+//! Parsing and printing of grants.
+
+use serde::Serialize;
+use tinykv_access::{Grant, Level, Scope};
+use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
+
+use crate::failure::Failure;
+use crate::global::Global;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct GrantArgs {
+    /// Level of the grant; each level includes the lower ones
+    #[arg(value_enum)]
+    level: Option<LevelArg>,
+    /// Apply to the keys with this prefix
+    #[arg(long, value_name = "PREFIX", requires = "level")]
+    prefix: Option<String>,
+    /// Apply to the keys of this keyspace; combine with --prefix for a subset
+    #[arg(long, value_name = "NAME", requires = "level")]
+    keyspace: Option<String>,
+    /// Apply to all keys; with admin, also to the cluster itself
+    #[arg(long, requires = "level", conflicts_with_all = ["prefix", "keyspace"])]
+    cluster: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum LevelArg {
+    Read,
+    Write,
+    Admin,
+}
+
+/// A grant as printed in a list. A grant with neither keyspace nor prefix applies to the cluster.
+#[derive(Serialize)]
+pub(crate) struct Printed {
+    level: Level,
+    keyspace: Option<u32>,
+    prefix: Option<String>,
+    #[serde(skip)]
+    sentence: String,
+}
+
+impl GrantArgs {
+    /// Returns the grant that the arguments describe, or `None` if no level was given.
+    pub(crate) async fn grant(&self, global: &Global) -> Result<Option<Grant>, Failure> {
+        let level = match self.level {
+            None => return Ok(None),
+            Some(LevelArg::Read) => Level::Read,
+            Some(LevelArg::Write) => Level::Write,
+            Some(LevelArg::Admin) => Level::Admin,
+        };
+        let prefix = self.prefix.as_ref().map(|it| global.key(it)).transpose()?;
+        let scope = match (self.keyspace.clone(), prefix) {
+            (Some(name), prefix) => {
+                let request = LoadKeyspaceRequest { header: None, name };
+                let keyspace = global.link().call_until_answered(request).await?.keyspace;
+                Scope::Keyspace {
+                    id: keyspace.unwrap_or_default().id,
+                    prefix: prefix.unwrap_or_default().into(),
+                }
+            }
+            (None, Some(prefix)) => Scope::Prefix(prefix.into()),
+            (None, None) if self.cluster => Scope::Cluster,
+            (None, None) => return Err(incomplete()),
+        };
+        Ok(Some(Grant { level, scope }))
+    }
+}
+
+impl Printed {
+    pub(crate) fn all(global: &Global, grants: &[Grant]) -> Vec<Printed> {
+        let printed = |grant: &Grant| {
+            let (keyspace, prefix) = match &grant.scope {
+                Scope::Cluster => (None, None),
+                Scope::Prefix(prefix) => (None, Some(prefix)),
+                Scope::Keyspace { id, prefix } => (Some(*id), Some(prefix)),
+            };
+            let prefix =
+                prefix.map(|it| String::from_utf8_lossy(&global.format.print(it)).into_owned());
+            Printed {
+                level: grant.level,
+                keyspace,
+                prefix,
+                sentence: grant.to_string(),
+            }
+        };
+        grants.iter().map(printed).collect()
+    }
+
+    /// Formats grants as one table cell.
+    pub(crate) fn cell(grants: &[Printed]) -> String {
+        grants
+            .iter()
+            .map(|it| &*it.sentence)
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+}
+
+pub(crate) fn incomplete() -> Failure {
+    Failure::Refused(
+        "a grant is read, write or admin with --prefix, --keyspace or --cluster".to_owned(),
+    )
+}

@@ -1,0 +1,221 @@
+//! `user add | list | remove | grant | revoke | password`. Secrets are hashed locally, so the
+//! placement driver never sees a new one in plain text.
+
+use std::io::{self, BufRead, IsTerminal, Read};
+
+use serde::Serialize;
+use serde_json::json;
+use tinykv_access::{Change, Holder, Login, SECRET_BYTES_MAX, Secret};
+
+use super::auth::{change, change_and_show, policy};
+use super::grant::{GrantArgs, Printed, incomplete};
+use crate::failure::Failure;
+use crate::global::Global;
+use crate::{output, private};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum UserCommand {
+    /// Add a user, who authenticates with a certificate of the same name, a password or a token
+    Add {
+        #[command(flatten)]
+        rights: UserGrant,
+        /// Set a password, read from a prompt or from the first line of standard input
+        #[arg(long, conflicts_with = "token")]
+        password: bool,
+        /// Generate a token, which is printed only once
+        #[arg(long)]
+        token: bool,
+    },
+    /// List the users and their grants
+    List,
+    /// Remove a user; the user's open connections lose their permissions
+    Remove {
+        /// Name of the user
+        name: String,
+    },
+    /// Add a grant or roles to a user
+    Grant(UserGrant),
+    /// Revoke a grant or roles from a user
+    Revoke(UserGrant),
+    /// Replace a user's password or token. The password is read from a prompt or from the first
+    /// line of standard input
+    Password {
+        /// Name of the user
+        name: String,
+        /// Generate a token instead of setting a password; it is printed only once
+        #[arg(long)]
+        token: bool,
+        /// Keep the current password or token valid until --drop-old, so that clients can switch
+        /// over
+        #[arg(long)]
+        keep_old: bool,
+        /// Invalidate the password or token kept by --keep-old, without setting a new one
+        #[arg(long, conflicts_with_all = ["token", "keep_old"])]
+        drop_old: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct UserGrant {
+    /// Name of the user
+    name: String,
+    #[command(flatten)]
+    grant: GrantArgs,
+    /// Roles, separated by commas
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',')]
+    role: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    /// Number of valid passwords and tokens.
+    secrets: usize,
+    roles: Vec<String>,
+    grants: Vec<Printed>,
+}
+
+impl UserCommand {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let new_token = match &self {
+            UserCommand::Add {
+                rights: UserGrant { name, .. },
+                token: true,
+                ..
+            }
+            | UserCommand::Password {
+                name, token: true, ..
+            } => Some(Login::token(name, &private::random())),
+            _ => None,
+        };
+        let add_secret = |name: &str| {
+            let secret = new_token.clone().map_or_else(|| new_password(name), Ok);
+            secret.map(|it| {
+                Change::AddSecret(
+                    name.to_owned(),
+                    Secret::new(it.as_bytes(), private::random()),
+                )
+            })
+        };
+        let mut steps = Vec::new();
+        match self {
+            UserCommand::List => return list(global).await,
+            UserCommand::Add {
+                rights,
+                password,
+                token,
+            } => {
+                steps.push(Change::Add(Holder::User(rights.name.clone())));
+                steps.extend(rights.granted(global).await?);
+                steps.extend(
+                    (password || token)
+                        .then(|| add_secret(&rights.name))
+                        .transpose()?,
+                );
+            }
+            UserCommand::Remove { name } => steps.push(Change::Remove(Holder::User(name))),
+            UserCommand::Grant(rights) => steps = rights.granted(global).await?,
+            UserCommand::Revoke(UserGrant { name, grant, role }) => {
+                steps.extend(role.into_iter().map(|role| Change::Unassign {
+                    user: name.clone(),
+                    role,
+                }));
+                steps.extend(
+                    grant
+                        .grant(global)
+                        .await?
+                        .map(|it| Change::Revoke(Holder::User(name), it)),
+                );
+            }
+            UserCommand::Password {
+                name,
+                keep_old,
+                drop_old,
+                ..
+            } => {
+                steps.extend((!drop_old).then(|| add_secret(&name)).transpose()?);
+                steps.extend((!keep_old).then_some(Change::DropOldSecret(name)));
+            }
+        }
+        match new_token {
+            _ if steps.is_empty() => Err(incomplete()),
+            None => change_and_show(global, &steps).await,
+            Some(token) => {
+                private::protect_stdout().map_err(|error| {
+                    Failure::Refused(format!(
+                        "cannot make the output file private ({error}): write the token to a file of your own"
+                    ))
+                })?;
+                let revision = change(global, &steps).await?;
+                global.answer(&json!({ "revision": revision, "token": token }), &token);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl UserGrant {
+    async fn granted(&self, global: &Global) -> Result<Vec<Change>, Failure> {
+        let roles = self.role.iter().map(|role| Change::Assign {
+            user: self.name.clone(),
+            role: role.clone(),
+        });
+        let grant = self.grant.grant(global).await?;
+        Ok(roles
+            .chain(grant.map(|it| Change::Grant(Holder::User(self.name.clone()), it)))
+            .collect())
+    }
+}
+
+async fn list(global: &Global) -> Result<(), Failure> {
+    let users = policy(global).await?.users.into_iter();
+    let rows = users.map(|(name, user)| Row {
+        name,
+        secrets: user.secrets.len(),
+        grants: Printed::all(global, &user.grants),
+        roles: user.roles.into_iter().collect(),
+    });
+    output::list(
+        global.output(),
+        &rows.collect::<Vec<_>>(),
+        &["name", "secrets", "roles", "grants"],
+        |row| {
+            vec![
+                row.name.clone(),
+                row.secrets.to_string(),
+                row.roles.join(", "),
+                Printed::cell(&row.grants),
+            ]
+        },
+    );
+    Ok(())
+}
+
+fn new_password(user: &str) -> Result<String, Failure> {
+    let read = || {
+        if !io::stdin().is_terminal() {
+            let mut line = String::new();
+            io::stdin()
+                .lock()
+                .take(2 * SECRET_BYTES_MAX as u64)
+                .read_line(&mut line)?;
+            return Ok(private::without_line_end(
+                line.trim_start_matches('\u{feff}'),
+            ));
+        }
+        let typed = rpassword::prompt_password(format!("New password of {user}: "))?;
+        match typed == rpassword::prompt_password("Once more: ")? {
+            true => Ok(typed),
+            false => Err(io::Error::other("the two differ")),
+        }
+    };
+    match read() {
+        Ok(password) if (1..=SECRET_BYTES_MAX).contains(&password.len()) => Ok(password),
+        Ok(_) => Err(Failure::Refused(format!(
+            "a password has 1 to {SECRET_BYTES_MAX} bytes"
+        ))),
+        Err(error) => Err(Failure::Refused(format!(
+            "cannot read the password: {error}"
+        ))),
+    }
+}
