@@ -1,15 +1,15 @@
-//! A client of the simulated cluster: the cores of the production client (`tinykv-client`), with
-//! messages of the simulated network in the place of sockets.
+//! A simulated client, which runs the cores of the production client (`tinykv-client`) over the
+//! simulated network instead of sockets.
 //!
-//! What to do next, whom to ask, how long to wait and what an answer proves is all decided there:
-//! by [`Call`], [`Routes`], the visits of ranges, the parts of batches, and
-//! [`tinykv_client::wire::verdict`]. Here are only the link to the network and, in `task`, what the
-//! checker is told.
+//! The production code chooses the next step, the target store and the backoff, and interprets each
+//! response. That code consists of [`Call`], [`Routes`], range traversal, batch splitting and
+//! [`tinykv_client::wire::verdict`]. This module adds only the link to the network and, in `task`,
+//! the operations recorded for the checker.
 //!
-//! What the contract of the client promises is watched from outside of it: no call outlives its
-//! deadline (K5), no read is of unknown fate (K3), nothing is sent again after doubt (K2), and by
-//! `fates` the stores say whether a write was proposed again that may have been applied. That what
-//! is definitely not applied is never seen (K1) the checker finds out.
+//! The client's guarantees are checked from outside: no call outlives its deadline (K5), no read
+//! ends as undetermined (K3), and no undetermined write is resent (K2). With `fates`, the stores
+//! detect a second proposal of a write that may have been applied. The checker verifies that a
+//! write reported as not applied is never visible (K1).
 
 mod fates;
 mod message;
@@ -35,50 +35,51 @@ use super::workload::Wanted;
 pub(super) use self::fates::Fates;
 pub(super) use self::message::{Asked, Mark, Method, Packet, Told};
 
-/// How long a call may take in all.
+/// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// A key above every key that the lookups of a run know, and below the next one.
+/// A suffix that makes a key sort above every key of the run with the same prefix, but below the
+/// next prefix.
 const JUST_ABOVE: &[u8] = b"\x7f\x7f";
 
-/// What a client does next.
+/// The next action that a client needs from the simulator.
 #[derive(Debug)]
 pub(super) enum Next {
-    /// Send a request to a store; remind the client after a time.
+    /// Send a request to a store, and wake the client after `remind`.
     Send {
         to: StoreId,
         packet: Packet,
         remind: Duration,
     },
-    /// Find out who holds a key; remind the client after a time.
+    /// Look up the region that holds a key, and wake the client after `remind`.
     Locate {
         key: Bytes,
         attempt: u64,
         remind: Duration,
     },
-    /// Remind the client after a time.
+    /// Wake the client after `remind`.
     Wait { attempt: u64, remind: Duration },
-    /// What was wanted is over.
+    /// The client's task has finished.
     Finished(Finished),
-    /// Nothing.
+    /// No action is needed.
     Nothing,
 }
 
-/// What something wanted came to.
+/// The result of a client's task.
 #[derive(Debug, Default)]
 pub(super) struct Finished {
-    /// For the checker: everything that was read or written.
+    /// All reads and writes of the task, for the checker.
     pub(super) operations: Vec<Operation>,
-    /// It was a scan.
+    /// Whether the task was a scan.
     pub(super) is_scan: bool,
-    /// Whether the client got what it asked for.
+    /// Whether every call of the task succeeded.
     pub(super) succeeded: bool,
     pub(super) unknown: bool,
-    /// A region had changed when it was asked.
+    /// Whether an attempt failed because the region's epoch had changed.
     pub(super) across_split: bool,
 }
 
-/// One client.
+/// A simulated client, which runs one task at a time.
 pub(super) struct Client {
     id: usize,
     random: Prng,
@@ -89,26 +90,26 @@ pub(super) struct Client {
     open: Option<Open>,
 }
 
-/// Something wanted that is under way.
+/// A task in progress and its current call.
 struct Open {
     task: Task,
     call: Call,
-    /// When the call began.
+    /// The time at which the call began.
     begin: Duration,
     stage: Stage,
-    /// An attempt ended without proof that it was not applied.
+    /// Whether an attempt ended without proof that it was not applied.
     in_doubt: bool,
     finished: Finished,
 }
 
-/// What a call waits for.
+/// The event that a call is waiting for.
 #[derive(Debug)]
 enum Stage {
-    /// Its next attempt.
+    /// The end of the backoff before the next attempt.
     Waiting,
-    /// Placement.
+    /// The response to a region lookup.
     Locating,
-    /// A store.
+    /// The response from a store.
     Sent { target: Target, method: Method },
 }
 
@@ -129,7 +130,7 @@ impl Client {
         self.open.is_none()
     }
 
-    /// Begins something.
+    /// Starts a task.
     pub(super) fn begin(&mut self, now: Duration, wanted: Wanted) -> Next {
         let finished = Finished {
             succeeded: true,
@@ -138,7 +139,7 @@ impl Client {
         self.next_call(now, Task::new(wanted), finished)
     }
 
-    /// Somebody told who holds the key that was looked up, or that nobody knows.
+    /// Handles the response to a region lookup, which may contain no route.
     pub(super) fn on_route(
         &mut self,
         now: Duration,
@@ -160,12 +161,13 @@ impl Client {
         self.go_on(now)
     }
 
-    /// A store has answered.
+    /// Handles a store's response.
     pub(super) fn on_answer(&mut self, now: Duration, attempt: u64, answer: &Bytes) -> Next {
         self.on_ended(now, attempt, |_, method| method.verdict(answer))
     }
 
-    /// The connection to the store broke; whether before or after the request was sent.
+    /// Handles a broken connection to the store. `sent` is whether the request had already been
+    /// sent.
     pub(super) fn on_broken(&mut self, now: Duration, attempt: u64, sent: bool) -> Next {
         let cause = "it broke".to_owned();
         self.on_ended(now, attempt, |_, _| {
@@ -176,7 +178,7 @@ impl Client {
         })
     }
 
-    /// The attempt that waits for this store, if there is one.
+    /// Returns the attempt that is waiting for this store, if there is one.
     pub(super) fn waits_for(&self, store: StoreId) -> Option<u64> {
         match &self.open.as_ref()?.stage {
             Stage::Sent { target, .. } if target.peer.store.0 == store.0 => Some(self.attempt),
@@ -184,7 +186,7 @@ impl Client {
         }
     }
 
-    /// The time that the client asked to be reminded at has come.
+    /// Handles the expiry of a timer that the client requested.
     pub(super) fn on_reminder(&mut self, now: Duration, attempt: u64) -> Next {
         let Some(open) = self.open.as_mut().filter(|_| attempt == self.attempt) else {
             return Next::Nothing;
@@ -205,7 +207,7 @@ impl Client {
         }
     }
 
-    /// The attempt under way has ended.
+    /// Handles the end of the attempt in flight.
     fn on_ended(
         &mut self,
         now: Duration,
@@ -234,7 +236,7 @@ impl Client {
         }
     }
 
-    /// A call has succeeded.
+    /// Records a successful call and starts the task's next call, if any.
     fn on_told(&mut self, now: Duration, target: &Target, told: Told) -> Next {
         let Some((mut task, mut finished, span)) = self.close(now) else {
             return Next::Nothing;
@@ -248,14 +250,14 @@ impl Client {
         }
     }
 
-    /// A call is over: what it was for, what it came to so far, and how long it took.
+    /// Ends the current call, and returns its task, the results so far and the call's time span.
     fn close(&mut self, now: Duration) -> Option<(Task, Finished, Span)> {
         let span = self.span(now);
         let open = self.open.take()?;
         Some((open.task, open.finished, span))
     }
 
-    /// A call has failed.
+    /// Records a failed call, and then continues or ends the task.
     fn on_error(&mut self, now: Duration, error: &Error) -> Next {
         let Some((mut task, mut finished, span)) = self.close(now) else {
             return Next::Nothing;
@@ -281,7 +283,7 @@ impl Client {
         }
     }
 
-    /// The next call of what is wanted, if there is one.
+    /// Starts the task's next call, or finishes the task if none remains.
     fn next_call(&mut self, now: Duration, task: Task, finished: Finished) -> Next {
         let Some(point) = task.point() else {
             let is_scan = task.is_scan();
@@ -303,7 +305,7 @@ impl Client {
         self.go_on(now)
     }
 
-    /// Does what the call says.
+    /// Executes the steps of the current call until it has to wait or gives up.
     fn go_on(&mut self, now: Duration) -> Next {
         self.attempt += 1;
         let attempt = self.attempt;
@@ -334,8 +336,8 @@ impl Client {
                     };
                 }
                 Step::FindStore { store, .. } => {
-                    // Stores do not change their addresses here; placement not answering is what
-                    // look-ups of regions meet already.
+                    // Store addresses never change in the simulator, and region lookups already
+                    // cover an unresponsive placement group.
                     let address = Ok(format!("store-{store}"));
                     open.call.on_store(&mut self.routes, store, address, now);
                 }
@@ -374,8 +376,8 @@ impl Client {
     }
 }
 
-/// Whether a write that ended so may have been applied: what the contract says (K1, K2), written
-/// down a second time.
+/// Returns whether a write that ended with this failure may have been applied. This restates the
+/// guarantees (K1, K2) independently of the production client.
 fn is_doubt(failure: &Failure) -> bool {
     match failure {
         Failure::NotLeader { .. }
@@ -393,8 +395,8 @@ fn is_doubt(failure: &Failure) -> bool {
     }
 }
 
-/// A key in the region that a point means. Bounds are keys, or keys with something short behind
-/// them, so between a bound and the keys just below it there is no other.
+/// Returns a key in the region that `point` refers to. Region boundaries are keys of the run,
+/// possibly with a short suffix, so no other boundary falls between the limit and the returned key.
 fn key_of(point: &Point) -> Bytes {
     let limit = match point {
         Point::At(key) => return key.clone(),

@@ -1,9 +1,9 @@
-//! What travels between peers: the bytes that the production transport makes of a message, under
-//! its seal, behind its hello. Nothing of a message reaches the other side but through them.
+//! Messages between peers, encoded as by the production transport: a checksummed frame preceded by
+//! a hello. The receiver gets only these bytes.
 //!
-//! An envelope may be garbled on its way. Whatever is, is refused by the production checks: a hello
-//! of another cluster or of an outdated start by the roster, a turned bit by the seal, bytes that
-//! end too early by the decoder.
+//! An envelope may be corrupted in transit, and the production checks must then reject it. The
+//! roster rejects a hello from another cluster or a stale start, the checksum catches a flipped
+//! bit, and the decoder rejects a truncated payload.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,21 +21,22 @@ use tinykv_replica::{PeerMessage, StoreId};
 
 use super::placement::GROUP;
 
-/// The cluster that is simulated, and another one.
+/// The ids of the simulated cluster and of a foreign one.
 pub(super) const CLUSTER: u64 = 7;
 const FOREIGN_CLUSTER: u64 = 8;
 
-/// A message on its way.
+/// An encoded peer message in transit.
 #[derive(Clone, Debug)]
 pub(super) struct Envelope {
     pub(super) to: StoreId,
-    /// What both ends are.
+    /// The role of both the sender and the receiver.
     role: Role,
     hello: Arc<Hello>,
     frame: Frame,
 }
 
-/// What each process says first to each other one. It stays the same for a life.
+/// A cache of the hello that each process sends to each other process. A hello changes only when
+/// its sender restarts.
 #[derive(Debug, Default)]
 pub(super) struct Hellos {
     said: BTreeMap<(StoreId, StoreId), Arc<Hello>>,
@@ -54,22 +55,22 @@ impl Hellos {
     }
 }
 
-/// What an envelope turns out to be.
+/// The result of opening an envelope.
 #[derive(Debug)]
 pub(super) enum Opened {
-    /// Messages of a store; whether it was started anew since it last spoke.
+    /// The accepted messages, and whether the sender has restarted since its last message.
     Messages {
         messages: Vec<PeerMessage>,
         restarted: bool,
-        /// Where it is, if it had to say so.
+        /// The sender's address, if it had to introduce itself.
         introduced: Option<Destination>,
     },
-    /// Nothing that may be believed; the name of a probe.
+    /// The envelope was rejected. Holds the name of the probe to count.
     Refused(&'static str),
 }
 
 impl Envelope {
-    /// A message of a process in one of its lives.
+    /// Encodes a message sent by a process in the given lifetime.
     pub(super) fn seal(message: &PeerMessage, life: u64, hellos: &mut Hellos) -> Envelope {
         let payload = encode_messages(std::slice::from_ref(message));
         Envelope {
@@ -80,7 +81,7 @@ impl Envelope {
         }
     }
 
-    /// Something happens to it on its way.
+    /// Corrupts the envelope in a random way.
     pub(super) fn garble(&mut self, random: &mut Prng) {
         let mut payload = self.frame.payload.to_vec();
         let place = random.below(payload.len() as u64) as usize;
@@ -89,20 +90,20 @@ impl Envelope {
                 payload[place] ^= 1 << random.below(8);
                 self.frame.payload = payload.into();
             }
-            // The seal holds, but the sender had sealed nonsense.
+            // Truncate the payload, but keep the checksum valid.
             1 => self.frame = seal(self.frame.payload.slice(..place)),
             2 => Arc::make_mut(&mut self.hello).cluster_id = FOREIGN_CLUSTER,
             _ => Arc::make_mut(&mut self.hello).from_incarnation ^= 1,
         }
     }
 
-    /// Who it says it comes from.
+    /// Returns the sender named in the hello.
     pub(super) fn from(&self) -> StoreId {
         StoreId(self.hello.from)
     }
 
-    /// The receiver's checks, in the order of the production service; `registered` is the sender as the
-    /// receiver knows it.
+    /// Runs the receiver's checks in the same order as the production service, and decodes the
+    /// messages. `registered` is the receiver's record of the sender.
     pub(super) fn open(
         &self,
         roster: &Roster,
@@ -132,7 +133,7 @@ impl Envelope {
     }
 }
 
-/// The message and the state that go before a snapshot's data, as the other side reads them.
+/// Encodes and decodes a snapshot's header: the message and region state that precede its data.
 pub(super) fn through_the_wire(header: &SnapshotHeader) -> SnapshotHeader {
     let bytes = encode_snapshot_header(header);
     decode_snapshot_header(&bytes).expect("what was just encoded can be decoded")
@@ -183,12 +184,12 @@ pub(super) fn identity(store: StoreId, role: Role, life: u64) -> Identity {
     }
 }
 
-/// The number of a process's data directory.
+/// Returns the incarnation number of a process's data directory.
 pub(super) fn incarnation(store: StoreId) -> u64 {
     store.0 << 8
 }
 
-/// What its data directory has seen when it runs for this time.
+/// Returns the start history that a process's data directory holds in the given lifetime.
 pub(super) fn starts(store: StoreId, life: u64) -> Starts {
     let earliest = life.saturating_sub(STARTS_MAX as u64 - 1).max(1);
     let process = |number| (store.0 << 32) | number;
@@ -199,7 +200,7 @@ pub(super) fn starts(store: StoreId, life: u64) -> Starts {
     starts.collect()
 }
 
-/// A process as everybody knows it for good.
+/// Returns the permanent destination of a process, as known to all other processes.
 pub(super) fn destination(store: StoreId) -> Destination {
     Destination {
         address: String::new(),
@@ -209,7 +210,7 @@ pub(super) fn destination(store: StoreId) -> Destination {
     }
 }
 
-/// A message as it arrives where nothing is wrong with the connection: encoded and decoded.
+/// Encodes and decodes a message, as a healthy connection does.
 pub(super) fn travelled<M: Message + Default>(message: &M) -> M {
     let bytes = message.encode_to_vec();
     M::decode(bytes.as_slice()).expect("what was encoded can be decoded")

@@ -1,5 +1,5 @@
-//! What can happen in a simulated cluster, and what all in it share: time, network, faults, and
-//! what is written down.
+//! The events of a simulated cluster, and the state that all its components share: time, network,
+//! faults and the trace.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,13 +23,13 @@ use super::schedule::Schedule;
 use super::trace::Trace;
 use super::transactions::Errand;
 
-/// From a broken connection to the other side's notice.
+/// Delay until the other side detects a broken connection.
 pub(super) const NOTICE_DELAY: Duration = Duration::from_millis(5);
 
-/// Something that happens.
+/// An event in the simulator's schedule.
 #[derive(Debug)]
 pub(super) enum SimEvent {
-    /// Work of one process in one of its lives.
+    /// Work for a process, valid only in the given lifetime.
     Work { at: StoreId, life: u64, work: Work },
     /// A message between peers arrives.
     Deliver { envelope: Envelope },
@@ -48,94 +48,94 @@ pub(super) enum SimEvent {
     },
     /// A client's request arrives at a store.
     Call { to: StoreId, packet: Packet },
-    /// A store's answer arrives at a client.
+    /// A store's response arrives at a client.
     Answer { packet: Packet },
-    /// A client's connection to a store broke, before a request was sent or after.
+    /// A client's connection to a store broke, before or after the request was sent.
     Broken {
         client: usize,
         attempt: u64,
         sent: bool,
     },
-    /// A client looks up who holds a key.
+    /// A client looks up the region that holds a key.
     Locate {
         client: usize,
         attempt: u64,
         key: Bytes,
     },
-    /// A question arrives at a member of the placement group.
+    /// A request arrives at a member of the placement group.
     Ask(Box<Asked>),
-    /// What placement says arrives at whoever asked.
+    /// A response or order from placement arrives at its recipient.
     Told(Box<Told>),
-    /// A client wants timestamps.
+    /// A client requests timestamps.
     Draw { client: usize },
-    /// Whoever founds the cluster takes the next step.
+    /// The cluster bootstrap takes its next step.
     Found,
-    /// The drill of a stalled disk takes its next step.
+    /// The stalled-disk drill takes its next step.
     Drill,
-    /// The time has come that a client wanted to be reminded of.
+    /// A client's timer expires.
     Remind { client: usize, attempt: u64 },
-    /// A client thinks of something.
+    /// A client starts its next task.
     Begin { client: usize },
-    /// A process that is to join placement asks whom it joins.
+    /// A new placement process sends a join request.
     Knock { newcomer: usize },
-    /// A fault.
+    /// A fault is injected.
     Fault { kind: &'static str, fault: Fault },
-    /// A process that was down comes back.
+    /// A stopped process restarts.
     Restart { at: StoreId, life: u64 },
-    /// There is space again on a disk that was full.
+    /// A full disk regains free space.
     FreeDisk { at: StoreId },
-    /// The operating system refuses nothing more.
+    /// The operating system stops failing a process's calls.
     Relent { at: StoreId },
-    /// A process that did not want to lead wants to again.
+    /// A process's leader priority returns to normal.
     Willing { at: StoreId },
-    /// A connection broke.
+    /// Process `at` detects that its connection to `store` broke.
     Unreachable { at: StoreId, store: StoreId },
-    /// The world looks whether the healed cluster is whole.
+    /// The simulator checks whether the healed cluster has converged.
     Look,
 }
 
-/// A question to placement, or news for it.
+/// A request or report to placement.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) to: StoreId,
     pub(super) from: Asker,
-    /// Which of the asker's calls it is.
+    /// The sender's number for this call.
     pub(super) call: u64,
     pub(super) question: Question,
 }
 
-/// An answer or an order of placement.
+/// A response or order from placement.
 #[derive(Debug)]
 pub(super) struct Told {
     pub(super) to: Asker,
     pub(super) by: StoreId,
-    /// The call that it answers; of no meaning for orders.
+    /// The number of the call being answered. Unused for orders.
     pub(super) call: u64,
     pub(super) reply: Reply,
 }
 
-/// Who asks placement.
+/// The sender of a request to placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Asker {
-    /// A store, in one of its lives.
+    /// A store, in one lifetime of its process.
     Store {
-        /// Which.
+        /// The store's id.
         id: StoreId,
-        /// Its life.
+        /// The number of the process's lifetime.
         life: u64,
     },
     /// A client.
     Client(usize),
-    /// A member of the placement group, in one of its lives.
+    /// A member of the placement group, in one lifetime of its process.
     Member {
-        /// Which.
+        /// The member's id.
         id: StoreId,
-        /// Its life.
+        /// The number of the process's lifetime.
         life: u64,
     },
-    /// A process that is to become one.
+    /// A process that is joining the placement group.
     Newcomer(usize),
-    /// Somebody at a terminal, who founds the cluster and orders operators.
+    /// An administrator, who bootstraps the cluster and requests operators.
     Operator,
 }
 
@@ -151,32 +151,32 @@ impl Asker {
 }
 
 const OPERATOR_ADDRESS: u64 = 999;
-/// Where processes are that have no id yet.
+/// The first network address for processes that have no id yet.
 const NEWCOMERS_FROM: u64 = 2_000_000;
 
-/// Clients live beyond the stores in the network.
+/// Returns a client's network address, which is above those of all stores.
 pub(super) fn client_address(client: usize) -> u64 {
     1_000_000 + client as u64
 }
 
-/// What everybody in the world shares.
+/// State shared by all components of the simulation.
 pub(super) struct Context {
     pub(super) schedule: Schedule<SimEvent>,
     pub(super) network: Network,
     pub(super) random: Prng,
     pub(super) report: Report,
     pub(super) invariants: Invariants,
-    /// What became of the writes of clients.
+    /// The outcomes of the clients' writes.
     pub(super) fates: Fates,
     pub(super) trace: Trace,
-    /// Which store last came to lead a group.
+    /// The store that most recently became leader of each group.
     led: BTreeMap<GroupId, StoreId>,
-    /// Which life each process is in.
+    /// The number of each process's current lifetime.
     pub(super) lives: BTreeMap<StoreId, u64>,
     hellos: Hellos,
-    /// The storage of backups, which outlives all stores.
+    /// The backup storage, which outlives all stores.
     pub(super) backups: tinykv_backup::Place,
-    /// Calls of stores that the bank makes for them.
+    /// Pending calls that the bank makes on behalf of stores.
     pub(super) errands: Vec<Errand>,
 }
 
@@ -209,18 +209,18 @@ impl Context {
         self.trace.line(self.schedule.now(), what);
     }
 
-    /// A line for whoever reads the trace.
+    /// Adds a line to the trace's text without affecting its hash.
     pub(super) fn detail(&mut self, what: fmt::Arguments<'_>) {
         self.trace.detail(self.schedule.now(), what);
     }
 
-    /// Work for a process, if it still lives then.
+    /// Schedules work for a process. The work is dropped if that lifetime ends first.
     pub(super) fn after(&mut self, delay: Duration, at: StoreId, life: u64, work: Work) {
         let event = SimEvent::Work { at, life, work };
         self.schedule.after(delay, event);
     }
 
-    /// A peer says that it leads.
+    /// Records that a peer has become leader, and checks the invariants.
     pub(super) fn on_leader(
         &mut self,
         store: StoreId,
@@ -238,7 +238,7 @@ impl Context {
         self.invariants.on_leader(group, term, peer)
     }
 
-    /// A process sends a message to another peer; only its bytes travel.
+    /// Sends a message to another peer, in encoded form.
     pub(super) fn send_message(&mut self, message: &PeerMessage) -> Result<(), String> {
         let now = self.schedule.now();
         self.invariants.on_send(now, message)?;
@@ -260,7 +260,7 @@ impl Context {
         Ok(())
     }
 
-    /// A store tells another one that it lives.
+    /// Sends a liveness heartbeat from one store to another.
     pub(super) fn send_heartbeat(&mut self, from: StoreId, to: StoreId, heartbeat: Heartbeat) {
         for delay in self.network.send(from.0, to.0, &mut self.random) {
             let heartbeat = heartbeat_from_proto(travelled(&heartbeat_to_proto(heartbeat)));
@@ -297,7 +297,7 @@ impl Context {
         }
     }
 
-    /// The sender of a snapshot learns what became of it.
+    /// Notifies the sender of a snapshot whether it was delivered.
     pub(super) fn snapshot_sent(
         &mut self,
         from: StoreId,
@@ -314,7 +314,7 @@ impl Context {
         self.after(NOTICE_DELAY, from, life, Work::Post(Box::new(event)));
     }
 
-    /// A store answers a client; the answer may get lost on its way.
+    /// Sends a store's response to a client. The network may drop it.
     pub(super) fn answer(&mut self, from: StoreId, packet: Packet) {
         let address = client_address(packet.mark.client);
         let delays = self.network.send(from.0, address, &mut self.random);
@@ -323,7 +323,7 @@ impl Context {
         }
     }
 
-    /// Somebody asks a member of the placement group; the question may get lost on its way.
+    /// Sends a request to a member of the placement group. The network may drop it.
     pub(super) fn ask(&mut self, from: Asker, to: StoreId, call: u64, question: Question) {
         let delays = self.network.send(from.address(), to.0, &mut self.random);
         if let Some(delay) = delays.first() {
@@ -337,7 +337,7 @@ impl Context {
         }
     }
 
-    /// A member of the placement group answers, or orders something.
+    /// Sends a response or order from a member of the placement group.
     pub(super) fn tell(&mut self, by: StoreId, to: Asker, call: u64, reply: Reply) {
         let delays = self.network.send(by.0, to.address(), &mut self.random);
         if let Some(delay) = delays.first() {

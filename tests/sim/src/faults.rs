@@ -1,4 +1,4 @@
-//! Which faults a seed has, and when the next one comes.
+//! Chooses the faults of a seed and their timing.
 
 use std::time::Duration;
 
@@ -6,21 +6,21 @@ use tinykv_env::{CrashMode, Prng, SystemError};
 
 use super::network::Cut;
 
-/// An error of the operating system, and which calls of a process fail with it.
+/// An operating system error, and the calls of a process that fail with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) error: SystemError,
     pub(super) calls: Calls,
 }
 
-/// Which of the calls that can fail so do.
+/// A selection of the calls that can fail with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Calls {
-    /// One of the next.
+    /// Only the n-th call from now.
     Nth(u64),
-    /// One of the next and all after it.
+    /// The n-th call from now and all later ones.
     FromNth(u64),
-    /// One in so many.
+    /// One in n calls.
     OneIn(u64),
 }
 
@@ -34,72 +34,71 @@ impl From<Refusal> for tinykv_env::Fault {
     }
 }
 
-/// Something bad (or the end of something bad).
+/// A fault to inject, or the healing of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// Cut links between processes.
     Partition(Cut),
-    /// Mend all links and draw new weather.
+    /// Restore all links and choose new network conditions.
     Heal,
-    /// Stop a store now; its disk keeps what the mode says.
+    /// Crash a process immediately. `mode` determines which data its disk keeps.
     Crash { process: usize, mode: CrashMode },
-    /// Stop a store in the middle of its n-th I/O from now.
+    /// Crash a process in the middle of its n-th I/O from now.
     CrashAtIo {
         process: usize,
         ios: u64,
         mode: CrashMode,
     },
-    /// A store does nothing for a while, then goes on as if no time had passed.
+    /// Pause a process for a while. It then resumes, unaware of the pause.
     Pause { process: usize, for_: Duration },
-    /// The disk of a store takes longer to sync from now on.
+    /// Change the sync latency of a process's disk.
     SlowDisk { process: usize, sync: Duration },
-    /// All stores lose power in the same instant.
+    /// Cut the power to all processes at the same instant.
     PowerLoss { mode: CrashMode },
-    /// The leader of a group is asked to hand over.
+    /// Transfer the leadership of a group.
     Transfer,
-    /// A peer of a group moves to a store that has none.
+    /// Move a peer of a group to a store that has none.
     Move,
-    /// A region is cut into parts.
+    /// Split a region.
     Split,
-    /// A region is to become a part of a neighbour.
+    /// Merge a region into a neighbour.
     Merge,
-    /// An administrator calls placement.
+    /// Send an administrator's request to placement.
     Admin { call: AdminCall, store: usize },
-    /// The placement group gets another member.
+    /// Add a member to the placement group.
     AddMember,
-    /// A member of the placement group is to leave.
+    /// Remove a member from the placement group.
     RemoveMember,
-    /// Somebody sets the wall clock of a process, to be off by so many milliseconds.
+    /// Set a process's wall clock to be off by `offset_ms` milliseconds.
     ClockJump { process: usize, offset_ms: i64 },
-    /// The disk of a process has room for little more; later there is space again.
+    /// Temporarily limit the free space on a process's disk to `slack` bytes.
     DiskFull {
         process: usize,
         slack: u64,
         for_: Duration,
     },
-    /// The operating system refuses calls of a process, for a while.
+    /// Temporarily fail system calls of a process.
     Refuse {
         process: usize,
         refusal: Refusal,
         for_: Duration,
     },
-    /// One of the next syncs of a process fails.
+    /// Fail one of a process's next syncs.
     SyncError { process: usize, syncs: u64 },
-    /// A process is stopped, and while it is down a bit of its log turns over, below what the log
-    /// itself says to be durable.
+    /// Stop a process and flip a bit in its log, below the log's own durability watermark.
     LogDamage { process: usize, place: u64 },
-    /// A process does not want to lead for a while, restarts included.
+    /// Temporarily lower a process's leader priority, even across restarts.
     Reluctance { process: usize, for_: Duration },
 }
 
-/// What an administrator asks placement for.
+/// An administrator's request to placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AdminCall {
-    /// A store is emptied, or stays after all.
+    /// Drain a store, or cancel a drain.
     Drain,
-    /// A store is kept from leading, or leads again.
+    /// Start or stop evicting leaders from a store.
     EvictLeaders,
-    /// All regions are spread.
+    /// Scatter all regions.
     Scatter,
 }
 
@@ -109,7 +108,8 @@ impl AdminCall {
     }
 }
 
-/// What can be taken from a seed besides what strikes: it belongs to the weather and the machines.
+/// Properties of the network and the machines that can be disabled in addition to the scheduled
+/// faults.
 const STANDING: [&str; 10] = [
     "loss",
     "double",
@@ -123,17 +123,18 @@ const STANDING: [&str; 10] = [
     "crash_in_job",
 ];
 
-/// All that can be taken from a seed.
+/// Returns all kinds of faults that can be disabled.
 pub(super) fn kinds() -> impl Iterator<Item = &'static str> {
     striking().filter(|kind| *kind != "heal").chain(STANDING)
 }
 
-/// What strikes now and then, healing too.
+/// Returns the kinds of scheduled faults, including healing.
 pub(super) fn striking() -> impl Iterator<Item = &'static str> {
     WEIGHTS.iter().map(|(kind, _)| *kind)
 }
 
-/// How often each kind is drawn, where a seed has it. Healing is none that can be switched off.
+/// The relative frequency of each kind in the seeds that enable it. A setup can disable every kind
+/// except healing.
 const WEIGHTS: [(&str, u64); 24] = [
     ("heal", 3),
     ("partition", 2),
@@ -161,15 +162,15 @@ const WEIGHTS: [(&str, u64); 24] = [
     ("reluctance", 1),
 ];
 
-/// What the operating system refuses. Each seed has one of them at least.
+/// The kinds of system call failure. Each seed enables at least one.
 const REFUSALS: [&str; 3] = ["no_descriptors", "no_memory", "no_quota"];
 
-/// How a seed misbehaves.
+/// The fault generator of a seed.
 #[derive(Debug)]
 pub(super) struct Plan {
     random: Prng,
-    /// Kinds this seed has, each as often as it weighs: some seeds have all, some only a few, so
-    /// that each can do its worst without the others in its way.
+    /// The kinds enabled in this seed, each repeated according to its weight. Some seeds enable all
+    /// kinds and some only a few, so that one kind does not always mask the effects of another.
     kinds: Vec<&'static str>,
     pause: (u64, u64),
 }
@@ -193,7 +194,8 @@ impl Plan {
         }
     }
 
-    /// How long to wait for the next fault, its kind, and what it does to one of so many processes.
+    /// Returns the delay until the next fault, its kind, and the fault itself. `processes` is the
+    /// number of possible targets.
     pub(super) fn next(&mut self, processes: usize) -> (Duration, &'static str, Fault) {
         let wait = Duration::from_millis(self.random.between(self.pause.0, self.pause.1));
         let process = self.random.below(processes as u64) as usize;
@@ -201,7 +203,7 @@ impl Plan {
         (wait, kind, self.fault(kind, process))
     }
 
-    /// How long a stopped store stays down.
+    /// Returns a random downtime for a crashed process.
     pub(super) fn downtime(&mut self) -> Duration {
         Duration::from_millis(self.random.between(10, 1_500))
     }
@@ -225,7 +227,7 @@ impl Plan {
             "slow_disk" => {
                 let sync = Duration::from_micros(match self.random.below(6) {
                     0 => match self.random.between(400_000, 1_500_000) {
-                        // The disk hangs until about the end of the faults.
+                        // The disk hangs until roughly the end of the safety phase.
                         long @ 1_200_000.. => 4 * long,
                         crawling => crawling,
                     },
@@ -297,7 +299,8 @@ impl Plan {
     }
 
     fn cut(&mut self) -> Cut {
-        // Nobody else notices a single broken link, so it does its worst.
+        // Favour single broken links. They are the hardest case, because no other process notices
+        // them.
         let cuts: &[Cut] = match self.random.chance(3) {
             true => &[Cut::Link, Cut::LinkOneWay],
             false => &Cut::ALL,

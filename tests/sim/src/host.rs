@@ -1,8 +1,8 @@
-//! A simulated machine with one process of production code on it: `Shard` and `Engine` (log and
-//! tree) under any state machine. A store is one, a member of the placement group another.
+//! A simulated machine that runs one process of production code: `Shard` and `Engine` (log and LSM
+//! tree) with any state machine. Stores and placement members both run on such a host.
 //!
-//! This file is its life and death; the modules below are what the threads of a real process do,
-//! one event at a time, in the order the driver demands.
+//! This file manages the process's lifecycle. The submodules do the work of a real process's
+//! threads, one event at a time, in the order that the driver requires.
 
 mod changes;
 mod clock;
@@ -44,88 +44,92 @@ use super::store::FIRST_STORE;
 pub(super) use clock::Clock;
 pub(super) use computer::Computer;
 
-/// From an event in the inbox to the run that takes it.
+/// Delay between an event's arrival in the inbox and the shard run that processes it.
 const RUN_DELAY: Duration = Duration::from_micros(20);
-/// How long a read from disk takes.
+/// The duration of a disk read.
 const FETCH_DELAY: Duration = Duration::from_micros(200);
-/// How often the background threads of a process look for work.
+/// The interval at which a process's background threads poll for work.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One process and its machine.
 pub(super) struct Host<S: StateMachine> {
-    /// Its address, and the store id its peers live under.
+    /// The network address, which is also the store id of the host's peers.
     pub(super) id: StoreId,
     pub(super) computer: Computer,
-    /// Counts starts: what was scheduled for an earlier life is ignored.
+    /// The number of the current lifetime, incremented on every start and stop. Work scheduled for
+    /// an earlier lifetime is ignored.
     pub(super) life: u64,
     pub(super) running: Option<Running<S>>,
     pub(super) options: EngineOptions,
     pub(super) config: ShardConfig,
-    /// One renewal of a lease in so many withholds it from readers, who have to ask the shard; 0: none.
+    /// One in this many lease renewals is withheld from readers, which must then ask the shard; 0
+    /// disables this.
     pub(super) withholds_one_in: u64,
-    /// The version a region reached here in any life, whatever the disk kept of it.
+    /// The highest version that each region has reached on this host, including versions lost in a
+    /// crash.
     versions: BTreeMap<GroupId, u64>,
-    /// Where other members of placement are, and who they have to be. Without it all are found.
+    /// Resolves the addresses and expected identities of other placement members. Without a
+    /// resolver, every process is known.
     resolver: Option<Arc<MemberResolver>>,
 }
 
-/// What is gone when the process is.
+/// The in-memory state of a process, which is lost when it stops.
 pub(super) struct Running<S: StateMachine> {
-    /// Whether no group lives or ever lived on the disk that it started on.
+    /// Whether the disk held no groups and no tombstones when the process started.
     pub(super) is_new: bool,
     pub(super) engine: Engine,
     wal: Wal,
     pub(super) shard: Shard<S>,
     inbox: Vec<Event>,
-    /// A run is scheduled.
+    /// Whether a shard run is scheduled.
     run_scheduled: bool,
     next_waiter: u64,
-    /// Work for the log that waits for the sync under way.
+    /// Log writes that are waiting for the sync in progress.
     wal_queue: Vec<LogWrite>,
-    /// What the sync under way covers.
+    /// Log writes covered by the sync in progress.
     wal_syncing: Option<Vec<LogWrite>>,
-    /// The log is to be maintained as soon as its thread has synced.
+    /// Whether log maintenance must run as soon as the sync in progress completes.
     is_maintenance_due: bool,
-    /// When the last notice that the log is durable reaches the shard.
+    /// The time at which the latest sync notification reaches the shard.
     noticed_at: Duration,
-    /// Regions in service here.
+    /// The regions in service on this host.
     pub(super) regions: BTreeMap<GroupId, Arc<RegionState>>,
-    /// When leave to read was asked for that the shard has yet to give.
+    /// Read index requests that the shard has not answered yet, with the state at the time of each.
     reads: BTreeMap<WaiterId, (GroupId, Asked)>,
-    /// As the services of a process see them.
+    /// The regions as seen by the process's services.
     pub(super) directory: Arc<Directory>,
-    /// Groups led from here, and in which term.
+    /// The groups that this host leads, with their terms.
     pub(super) leads: BTreeMap<GroupId, Term>,
-    /// Answers that nobody has taken yet.
+    /// Responses from the shard that have not been collected yet.
     pub(super) outcomes: Vec<(WaiterId, Outcome<S::Reply>)>,
-    /// Groups that have changed: a new range, other peers, another leader.
+    /// Groups whose range, peers or leader have changed.
     pub(super) changed: Vec<GroupId>,
     next_snapshot: u64,
     flushed: FlushedIndexes,
-    /// The changes of the tree after which it last had nothing to do.
+    /// The tree's change count when it last had no work.
     idle_since: Option<u64>,
-    /// Somebody waits for what is in memory to be flushed.
+    /// Whether a flush of the memtables has been requested.
     flush_wanted: bool,
-    /// The log waits for space.
+    /// Whether the log is waiting for space.
     log_is_stuck: bool,
-    /// Who spoke to this process, and by which start.
+    /// The processes that have contacted this one, with their start numbers.
     roster: Roster,
-    /// Which other stores live, for groups that sleep.
+    /// The liveness of other stores, on which hibernating groups rely.
     liveness: StoreLiveness,
 }
 
-/// How a disk broke its word.
+/// A disk fault that may have lost acknowledged data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hurt {
-    /// A sync failed: the process left a mark and ended (D4).
+    /// A sync failed, and the process wrote a marker and exited (D4).
     FailedSync,
-    /// A bit of the log turned over below the watermark (D6).
+    /// A bit in the log was flipped below the watermark (D6).
     DamagedLog,
-    /// It crashed while it dealt with a sync that had failed: it may have left the mark.
+    /// The process crashed while handling a failed sync, so the marker may or may not exist.
     CrashedAtFailedSync,
 }
 
-/// What a replica holds.
+/// A replica's data, with its applied index and epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) applied: LogIndex,
@@ -133,52 +137,53 @@ pub(super) struct Content {
     pub(super) pairs: Vec<(Bytes, Bytes)>,
 }
 
-/// Why a machine stopped working.
+/// The reason that a host stopped.
 #[derive(Debug)]
 pub(super) enum HostError {
-    /// It reached its crash point.
+    /// The machine reached its crash point.
     Crashed,
-    /// A sync failed: the process ends and does not try again (D4).
+    /// A sync failed, and the process exits without retrying it (D4).
     SyncFailed,
-    /// It lacks space, descriptors or memory, so it cannot start.
+    /// The process cannot start for lack of space, descriptors or memory.
     Lacking,
-    /// It should never have happened.
+    /// An invariant was violated.
     Violation(String),
 }
 
-/// What there is to do for a process.
+/// A unit of work for a process.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// The shard takes what is in its inbox.
+    /// The shard processes its inbox.
     Run,
     Tick,
-    /// The background threads look for work.
+    /// The background threads poll for work.
     Maintenance,
-    /// The sync of the log came back.
+    /// A log sync has completed.
     Synced,
-    /// The log tries again to write what found no space.
+    /// The log retries writes that failed for lack of space.
     RetryLog,
-    /// Something happened, late.
+    /// A delayed event is posted to the shard.
     Post(Box<Event>),
-    /// The pool reads again what the operating system refused to read.
+    /// The pool retries a read of log entries that the operating system failed.
     FetchEntries(EntryFetch),
-    /// The same of values.
+    /// The pool retries a read of values that the operating system failed.
     FetchValues(ValueFetch),
-    /// The pool does something to ranges: first everything in memory is flushed.
+    /// The pool starts a job on key ranges by flushing the memtables.
     Job(Job),
-    /// Everything in memory was flushed for it; others may have written since.
+    /// The pool runs a job whose flush has completed. Other writes may have occurred since the
+    /// flush.
     JobFlushed(Job),
-    /// A store looks which reports to placement are due.
+    /// A store checks which reports to placement are due.
     Report,
-    /// A task of a placement member has waited long enough.
+    /// The timer of a task expires.
     Timer(u64),
 }
 
-/// Work of the pool that changes whole ranges.
+/// A pool job that changes whole key ranges.
 #[derive(Debug)]
 pub(super) enum Job {
     Install(Box<SnapshotInstall>),
-    /// Drops the data of a dead peer.
+    /// Deletes the data of a removed peer.
     Destroy(Box<Destroy>),
 }
 
@@ -218,7 +223,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Where another process is, if this one knows.
+    /// Returns the destination of another process, if this one knows it.
     pub(super) fn destination(&self, store: StoreId) -> Option<Destination> {
         match &self.resolver {
             Some(resolver) => resolver.destination(PeerId(store.0)),
@@ -226,12 +231,12 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// From now on it speaks to nobody whom this does not find.
+    /// Restricts outgoing messages to the processes that `resolver` knows.
     pub(super) fn resolve_by(&mut self, resolver: Arc<MemberResolver>) {
         self.resolver = Some(resolver);
     }
 
-    /// Takes from the machine what the setup does not allow.
+    /// Disables the machine's faults that `setup` does not allow.
     pub(super) fn limited(mut self, setup: &Setup) -> Host<S> {
         if !setup.allows("drift") {
             self.computer.clock.steady();
@@ -244,12 +249,12 @@ impl<S: StateMachine> Host<S> {
         self
     }
 
-    /// Its own monotonic clock.
+    /// Returns the current reading of the machine's monotonic clock.
     pub(super) fn local(&self, context: &Context) -> Duration {
         self.computer.clock.local(context.now())
     }
 
-    /// Starts the process on what the disk holds.
+    /// Starts the process and recovers its state from the disk.
     pub(super) fn start(
         &mut self,
         context: &mut Context,
@@ -268,7 +273,7 @@ impl<S: StateMachine> Host<S> {
             .on_clock(self.id, self.computer.clock);
         context.lives.insert(self.id, self.life);
         if self.life > 1 && self.computer.fails_in_jobs && context.random.chance(4) {
-            // Recovery is repeated, perhaps on what its first attempt has left.
+            // Crash during recovery, so that the next recovery may start from a partial one.
             context.report.fault("crash_in_start");
             self.computer
                 .crash_at_io(context.random.between(1, 40), self.computer.crash_mode);
@@ -283,13 +288,13 @@ impl<S: StateMachine> Host<S> {
         context.after(first, self.id, self.life, Work::Tick);
         context.after(first, self.id, self.life, Work::Maintenance);
         self.carry_out(context, effects)?;
-        // What is damaged is on record from now on.
+        // Recovery has recorded any damage.
         self.computer.hurt = None;
         Ok(())
     }
 
-    /// An error of the storage layers is a crash if the machine reached its crash point, and the
-    /// end of the process if a sync failed.
+    /// Classifies a storage error. It is a crash if the machine reached its crash point, a process
+    /// exit if a sync failed, and otherwise a violation.
     pub(super) fn failure(&self, error: &dyn std::fmt::Display) -> HostError {
         match (
             self.computer.env.is_stopped(),
@@ -301,8 +306,9 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// The same of an error of the engine; `None` if it will pass. Any other that the engine would have
-    /// tried again costs a real process a replica in the end.
+    /// Classifies an engine error, or returns `None` if it is transient. Any other error that the
+    /// engine would retry counts as a failure, because it eventually costs a real process a
+    /// replica.
     pub(super) fn engine_failure(&self, error: &EngineError) -> Option<HostError> {
         let is_over = self.computer.env.is_stopped() || self.computer.sync_has_failed();
         let is_full = matches!(error, EngineError::Wal(WalError::Full { .. }));
@@ -310,32 +316,32 @@ impl<S: StateMachine> Host<S> {
         (is_over || !passes).then(|| self.failure(error))
     }
 
-    /// A name for somebody who waits.
+    /// Allocates an id for a request to the shard.
     pub(super) fn waiter(&mut self) -> Option<WaiterId> {
         let running = self.running.as_mut()?;
         running.next_waiter += 1;
         Some(WaiterId(running.next_waiter))
     }
 
-    /// Whether commands are refused because the log waits for space (D8).
+    /// Returns whether commands are rejected because the log is waiting for space (D8).
     pub(super) fn is_out_of_space(&self) -> bool {
         let running = self.running.as_ref();
         running.is_some_and(|running| running.log_is_stuck)
     }
 
-    /// Whether what was acknowledged here may be lost.
+    /// Returns whether the process is down or may have lost acknowledged data.
     pub(super) fn is_hurt(&self) -> bool {
         self.running.is_none() || self.broke_its_word()
     }
 
-    /// Whether its disk broke its word in a way that it knows of, or soon will.
+    /// Returns whether the disk has a data-loss fault that the process has detected or soon will.
     pub(super) fn broke_its_word(&self) -> bool {
         self.computer.hurt.is_some()
             || self.computer.failing_sync.is_some()
             || !self.damaged().is_empty()
     }
 
-    /// Groups whose replica here is damaged.
+    /// Returns the groups whose replica on this host is damaged.
     pub(super) fn damaged(&self) -> Vec<u64> {
         let Some(running) = &self.running else {
             return Vec::new();
@@ -348,14 +354,15 @@ impl<S: StateMachine> Host<S> {
         groups.map(|group| group.0).collect()
     }
 
-    /// A region in service here.
+    /// Returns the state of a region, if it is in service on this host.
     pub(super) fn region(&self, group: GroupId) -> Option<&Arc<RegionState>> {
         self.running.as_ref()?.regions.get(&group)
     }
 }
 
-/// Has the shard run over the tree. It cannot go on without an answer, so its thread waits until the
-/// machine has what a read lacks. Here that takes no time.
+/// Calls `run` with a reader of the tree for the shard. The shard cannot continue without the
+/// result of a read, so a real thread waits for a resource shortage to end. In the simulator, that
+/// wait takes no time.
 fn with_reader<T>(env: &SimEnv, lsm: &Lsm, run: impl FnOnce(&LsmReader<'_>) -> T) -> T {
     let faults = RefCell::new(Vec::new());
     let retry = |error: &LsmError, failures: u32| {
@@ -372,7 +379,7 @@ fn with_reader<T>(env: &SimEnv, lsm: &Lsm, run: impl FnOnce(&LsmReader<'_>) -> T
     done
 }
 
-/// Reads of a machine as if nothing were refused; what is refused goes on as it was.
+/// Calls `read` with the injected system call faults suspended, and then restores them.
 pub(super) fn without_faults<T>(env: &SimEnv, read: impl FnOnce() -> T) -> T {
     let faults = env.clear_faults();
     let found = read();
@@ -382,13 +389,14 @@ pub(super) fn without_faults<T>(env: &SimEnv, read: impl FnOnce() -> T) -> T {
     found
 }
 
-/// Small sizes, so that everything that happens in a large store happens here within seconds.
+/// Returns engine options with small sizes, so that seconds of simulation cover all the activity of
+/// a large store.
 fn options(random: &mut Prng) -> EngineOptions {
     EngineOptions {
         wal: WalOptions {
             segment_bytes: 16 << 10 << random.below(3),
             segments_target: random.between(3, 6) as u32,
-            // So few that writes have to wait for room now and then.
+            // The limit is low enough that writes occasionally wait for a free segment.
             segments_max: 12,
             segments_spare: 1,
         },

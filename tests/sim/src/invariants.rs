@@ -1,4 +1,5 @@
-//! What must hold after every event, whatever the weather: the ids are those of the contract.
+//! The invariants that must hold after every event, under any faults. The ids refer to
+//! `docs/guarantees.md`.
 
 mod durable;
 mod placement;
@@ -16,48 +17,49 @@ pub(super) use durable::Found;
 use placement::Placement;
 use rounds::Rounds;
 
-/// What was ever seen, over all lives of all stores.
+/// Observations of all stores over the whole run, across restarts.
 #[derive(Debug, Default)]
 pub(super) struct Invariants {
-    /// R1: who led a group in a term.
+    /// R1: the leader of each group in each term.
     leaders: BTreeMap<(GroupId, Term), PeerId>,
-    /// R4: what was applied at an index, and the events it made.
+    /// R4: the term of the entry applied at each index, and a hash of its effects.
     applied: BTreeMap<(GroupId, LogIndex), (Term, u64)>,
-    /// R5: how far a peer's term and commit had come in this life.
+    /// R5: each peer's latest term and commit index since its process started.
     progress: BTreeMap<(StoreId, GroupId, PeerId), Progress>,
-    /// R6: up to where a leader had committed when it applied a membership, and the `conf_ver` before.
+    /// R6: a leader's commit position when it applied a membership change, and the previous
+    /// `conf_ver`.
     committed_in_change: BTreeMap<GroupId, (EntryId, u64)>,
-    /// M3: leases in force, in true time, and what they cover.
+    /// M3: the current leases, with their expiry in true time and their key ranges.
     leases: BTreeMap<(GroupId, StoreId), Lease>,
-    /// M2: epochs seen per store.
+    /// M2: the latest epoch of each peer on each store.
     epochs: BTreeMap<(StoreId, GroupId, PeerId), (u64, u64)>,
     /// M7: peers whose tombstone is durable.
     destroyed: BTreeSet<(GroupId, PeerId)>,
-    /// M1: what a region is at an epoch, wherever it is seen.
+    /// M1: each region's description at each epoch, which must be the same on all stores.
     described: BTreeMap<(GroupId, u64, u64), Region>,
-    /// Which region a region was cut off from.
+    /// The parent of each region that a split created.
     parents: BTreeMap<GroupId, GroupId>,
-    /// R3: the last entry that anybody has applied.
+    /// R3: the last entry of each group that any replica has applied.
     committed: BTreeMap<GroupId, EntryId>,
-    /// What the disks hold.
+    /// The durable state of all disks.
     pub(super) durable: Durable,
-    /// What placement says.
+    /// The ids, timestamps and routes that placement has served.
     pub(super) placement: Placement,
-    /// What a leader may rest on its voters.
+    /// The heartbeat rounds that voters have acknowledged to their leaders.
     pub(super) rounds: Rounds,
 }
 
-/// How far a peer had come when it was last looked.
+/// A peer's state at the last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) term: Term,
     pub(super) commit: LogIndex,
     pub(super) leads: bool,
-    /// Of its region: which membership it is.
+    /// The membership version of the peer's region.
     pub(super) conf_ver: u64,
 }
 
-/// When a read was asked for, what was committed by then, and who the leader counted.
+/// The time of a read request, and the group's commit index and configuration at that time.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     at: Duration,
@@ -65,14 +67,14 @@ pub(super) struct Asked {
     configuration: Option<Configuration>,
 }
 
-/// A leader as its store sees it.
+/// A leader's term and configuration, as seen by its own store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leading<'a> {
     pub(super) term: Term,
     pub(super) configuration: &'a Configuration,
 }
 
-/// Leave to read a range.
+/// A lease to serve reads of a region's range.
 #[derive(Debug)]
 struct Lease {
     until: Duration,
@@ -80,7 +82,7 @@ struct Lease {
 }
 
 impl Invariants {
-    /// R1: at most one leader per group and term.
+    /// Checks that a group has at most one leader per term (R1).
     pub(super) fn on_leader(
         &mut self,
         group: GroupId,
@@ -98,7 +100,8 @@ impl Invariants {
         }
     }
 
-    /// R4: the same entry, with the same effect, is applied at an index everywhere and for ever.
+    /// Checks that every replica always applies the same entry at an index, with the same effect
+    /// (R4).
     pub(super) fn on_applied(&mut self, store: StoreId, observed: &Observed) -> Result<(), String> {
         let EntryId { term, index } = observed.entry;
         let committed = self.committed.entry(observed.group).or_default();
@@ -116,8 +119,9 @@ impl Invariants {
         }
     }
 
-    /// R5: within a life, term and commit index never go back. M7: the dead are not created again,
-    /// not even as peers that know nothing. Gives back what was known before.
+    /// Checks that term and commit index never decrease while a process runs (R5), and that a
+    /// destroyed peer is never recreated, not even uninitialized (M7). Returns the previous
+    /// progress.
     pub(super) fn on_progress(
         &mut self,
         store: StoreId,
@@ -148,8 +152,8 @@ impl Invariants {
         }
     }
 
-    /// R6, R7: a leader commits by counting, and counts only entries of its own term that are
-    /// durable on a majority of voters.
+    /// Checks that a leader commits by counting replicas only for entries of its own term that are
+    /// durable on a majority of voters (R6, R7).
     pub(super) fn on_commit(
         &self,
         region: &Region,
@@ -170,9 +174,9 @@ impl Invariants {
         self.durable.check_acknowledged(entry, [Some(region), None])
     }
 
-    /// A store begins a new life. What it had in memory only may be gone: terms that were never
-    /// promised to anyone, a commit index, applied entries that were not flushed. What was
-    /// promised is watched by R1, R4 and the checker.
+    /// Forgets the volatile state of a restarting store. A restart may lose terms that were never
+    /// sent, the commit index and unflushed applied entries. R1, R4 and the checker cover the state
+    /// that was acknowledged.
     pub(super) fn on_restart(&mut self, store: StoreId) {
         self.leases.retain(|(_, holder), _| *holder != store);
         self.progress.retain(|(of, ..), _| *of != store);
@@ -180,9 +184,9 @@ impl Invariants {
         self.placement.on_restart(store);
     }
 
-    /// M3: no two stores may serve lease reads of one key at one instant of true time, be it as
-    /// peers of one region or of a region and one that was cut off from it. `until` is the end of
-    /// the lease in true time.
+    /// Checks that no two stores can serve lease reads of one key at the same true time (M3). This
+    /// covers peers of one region, as well as a parent and its split child. `until` is the lease's
+    /// expiry in true time.
     pub(super) fn on_lease(
         &mut self,
         now: Duration,
@@ -191,7 +195,7 @@ impl Invariants {
         until: Duration,
     ) -> Result<(), String> {
         for ((group, holder), other) in &self.leases {
-            // The members' own group is another space of keys.
+            // The placement group has a separate key space.
             let same_space = (*group == GROUP) == (region.id == GROUP);
             let both = *holder != store && other.until > now && until > now;
             if same_space && both && other.region.overlaps(region) {
@@ -209,18 +213,18 @@ impl Invariants {
         Ok(())
     }
 
-    /// The store gave up its lease.
+    /// Records that a store has given up its lease.
     pub(super) fn on_lease_void(&mut self, store: StoreId, group: GroupId) {
         self.leases.remove(&(group, store));
     }
 
-    /// A peer's tombstone is durable.
+    /// Records that a peer's tombstone is durable.
     pub(super) fn on_destroyed(&mut self, group: GroupId, peer: PeerId) {
         self.destroyed.insert((group, peer));
     }
 
-    /// M2: the epoch of a peer's region only grows. M1, M4: a region is the same at an epoch
-    /// wherever it is seen. M7: the dead stay dead.
+    /// Checks that a peer's epoch never decreases (M2), that all stores agree on a region at each
+    /// epoch (M1, M4), and that destroyed peers never return (M7).
     pub(super) fn on_region(
         &mut self,
         store: StoreId,
@@ -235,7 +239,7 @@ impl Invariants {
         }
         self.describe(region)?;
         let epoch = (region.epoch.version, region.epoch.conf_ver);
-        // A lease covers what the store takes for the region: after a split less than before.
+        // A lease covers the store's current view of the region, which shrinks in a split.
         if let Some(lease) = self.leases.get_mut(&(region.id, store)) {
             lease.region = region.clone();
         }
@@ -264,8 +268,9 @@ impl Invariants {
         }
     }
 
-    /// R3: a leader has every entry that anybody has applied. R8: it was elected by voters. `term`
-    /// tells which term the leader's log has at an index, nothing where it was cut.
+    /// Checks that a new leader has every entry that any replica has applied (R3), and was elected
+    /// by voters (R8). `term` is the term of the election. `term_at` returns the term at an index
+    /// of the leader's log, or `None` if that entry was truncated.
     pub(super) fn on_election(
         &self,
         group: GroupId,
@@ -287,7 +292,8 @@ impl Invariants {
             .check_election(group, term, leader, configuration)
     }
 
-    /// D1, D6, R5: see [`Durable::on_send`]. R12: a leader that hands over has no lease.
+    /// Checks an outgoing message. A leader must hold no lease when it transfers leadership (R12).
+    /// For D1, D6 and R5, see [`Durable::on_send`].
     pub(super) fn on_send(&mut self, now: Duration, message: &PeerMessage) -> Result<(), String> {
         if durable::hands_over(message) {
             let lease = self.leases.get(&(message.group, message.from.store));
@@ -302,7 +308,7 @@ impl Invariants {
         self.durable.on_send(message)
     }
 
-    /// Somebody asks to read from a group.
+    /// Captures a group's state when a read is requested, to check the read index later.
     pub(super) fn asked(
         &self,
         now: Duration,
@@ -317,9 +323,10 @@ impl Invariants {
         }
     }
 
-    /// R10: leave to read covers all that was committed anywhere when it was asked for, is of an
-    /// index that is applied here, and of a leader that had committed in its own term and was
-    /// confirmed since. `term_at` is the term of the entry at that index, if the log still has it.
+    /// Checks a granted read index (R10). It must cover every entry committed before the request,
+    /// and must be applied locally. The leader must have committed an entry in its own term, and a
+    /// quorum must have confirmed it since the request. `term_at` is the term of the entry at the
+    /// read index, if the log still has it.
     pub(super) fn on_read(
         &self,
         group: GroupId,
@@ -349,7 +356,7 @@ impl Invariants {
                 grant.index
             ));
         }
-        // The run that gave leave may have changed the membership afterwards.
+        // The shard run that granted the read may have changed the membership afterwards.
         let check = |configuration| self.rounds.check_read(group, term, configuration, asked.at);
         match (check(configuration), &asked.configuration) {
             (Err(_), Some(before)) => check(before),
@@ -357,10 +364,13 @@ impl Invariants {
         }
     }
 
-    /// R6: see [`Durable::check_acknowledged`]. What a leader had committed when it applied a membership
-    /// was counted before that, and may have waited to be applied: whose word it rests on is not
-    /// known here. An entry of an earlier term among these has to be durable on a majority of the
-    /// membership before.
+    /// Checks that an acknowledged entry is durable on a majority (R6); see
+    /// [`Durable::check_acknowledged`].
+    ///
+    /// Entries that were already committed when the leader applied a membership change were counted
+    /// earlier, and may have waited to be applied. Their quorum is unknown here, so those of the
+    /// leader's own term are not checked. Those of an earlier term may be durable on a majority of
+    /// the previous membership instead.
     pub(super) fn on_acknowledged(
         &self,
         group: GroupId,
@@ -382,12 +392,12 @@ impl Invariants {
         }
     }
 
-    /// Somebody asks for a split; the ids are of the child to be.
+    /// Records the parent and the future child of a requested split.
     pub(super) fn on_child(&mut self, parent: GroupId, child: GroupId) {
         self.parents.insert(child, parent);
     }
 
-    /// Which region a region was cut off from.
+    /// Returns the region from which `child` was split.
     pub(super) fn parent(&self, child: GroupId) -> Option<GroupId> {
         self.parents.get(&child).copied()
     }

@@ -1,16 +1,16 @@
-//! Whether a batch of seeds was real work.
+//! Checks that a batch of seeds exercised enough of the system.
 
 use super::faults;
 use super::report::Report;
 use super::setup::Profile;
 
-/// From so many seeds on a batch is judged as a whole.
+/// Minimum number of seeds for a batch's coverage to be checked.
 pub const BATCH_MIN: u64 = 100;
 
-/// From so many seeds on the rarer paths must have been taken, too.
+/// Minimum number of seeds for a batch to have to cover the rarer paths too.
 const LARGE_BATCH_MIN: u64 = 2_000;
 
-/// Paths that a batch must have taken, and faults that must have fired, or it proves little.
+/// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
     "leader_elected",
     "read_in_lease",
@@ -83,7 +83,7 @@ const MUST_HIT: &[&str] = &[
     "member_left",
     "member_hands_over_to_leave",
 ];
-/// Rarer paths, which only a large batch is sure to take.
+/// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
     "outdated_order_ignored",
     "log_read_again",
@@ -132,16 +132,16 @@ const MUST_HIT_RARELY: &[&str] = &[
     "drill_of_equal_disks",
     "drill_of_placement_disk",
 ];
-/// Of what is not drawn as a fault of its own, but happens with others.
+/// Required faults that are not scheduled on their own, but accompany other events.
 const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];
 
-/// Operations that have to succeed in a simulated second, on average over a batch.
+/// Minimum average number of successful operations per simulated second in a batch.
 const OPERATIONS_MIN: f64 = 50.0;
 
-/// Whether a batch was real work: every probe hit, every fault fired, enough operations.
+/// Checks that a batch hit every required probe, fired every fault and completed enough operations.
 ///
 /// # Errors
-/// One sentence that names what was missing.
+/// Returns a sentence that names the missing coverage.
 pub fn judge_batch(total: &Report, profile: Profile) -> Result<(), String> {
     let rarely = MUST_HIT_RARELY
         .iter()

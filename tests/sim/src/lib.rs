@@ -1,105 +1,117 @@
-//! The simulator: whole clusters of production code, one thread, virtual time, one seed.
+//! A deterministic simulator that runs whole clusters of production code on one thread, in virtual
+//! time.
 //!
-//! A seed draws everything: the weather of the network, the speed of the clocks, the sizes of
-//! memtables and log segments, which kinds of faults occur, and what clients ask for. Stores run
-//! the production `Shard`, `Engine` and state machine over [`tinykv_env::SimEnv`], and the production
-//! service, reporting and splitting; only threads, sockets and gRPC are left out, and clusters of real
-//! processes cover those.
+//! The seed determines everything: network conditions, clock rates, memtable and log segment sizes,
+//! the kinds of faults, and the clients' requests. Stores run the production `Shard`, `Engine` and
+//! state machine over [`tinykv_env::SimEnv`], along with the production service, reporting and
+//! splitting code. Only threads, sockets and gRPC are left out; tests with real processes cover
+//! those.
 //!
-//! In three seeds of five there is a placement group, of one member or of three. Each member runs the
-//! production core, `tinykv_placement::core`, from its leader loop to its gRPC methods, on a machine of its
-//! own that fails like those of the stores. There stores report and obey, clients find regions by routes,
-//! and operators move leaders and peers, split regions, drain stores, evict leaders and scatter regions by
-//! calls. Its members come and go: one is
-//! added, its process asks whom it joins, registers and is called into life; one is removed, founders and
-//! leaders too, and its process finds out by itself. In the other seeds the
-//! world does all that itself, more ruthlessly than any operator, and clients know by themselves
-//! who holds what.
+//! Three in five seeds have a placement group of one or three members. Each member runs the
+//! production core, `tinykv_placement::core`, from its leader loop to its gRPC methods. It has its
+//! own machine, which suffers the same faults as those of the stores. In these seeds, stores send
+//! heartbeats and execute orders, and clients look up routes. Administrators call placement to move
+//! leaders and peers, split regions, drain stores, evict leaders and scatter regions.
 //!
-//! Clients run the cores of `tinykv-client`; what they and the stores say to each other are the messages of
-//! the wire.
-//! What clients want comes from one of two generators that share nothing.
+//! The membership of the placement group changes too. An added member asks which cluster it joins,
+//! registers, and gets a peer in the group. Any member can be removed, including founders and
+//! leaders, and its process detects the removal by itself.
 //!
-//! A run has two phases. In the safety phase everything may fail, and after each event the
-//! invariants hold. Then all is mended, and within bounded time every key accepts a write and can
-//! be read and scanned, the newest regions tile the key space, placement knows them as they are,
-//! all replicas of a region are equal, and nobody is left who is no member. At the end the
-//! histories of the clients go through the linearizability checker, key by key, and what scans saw
-//! of each region must have been there at one instant.
+//! In the other seeds, the simulator does placement's work, more aggressively than any
+//! administrator, and clients get their routes directly from the simulator.
 //!
-//! The operating system refuses calls of each kind, for as long as it likes: no descriptor, no memory, not
-//! now, no space on the disk or in the quota, at the call or when a sync writes the cache back. Nothing was
-//! promised then, so nothing may come of it but a delay. A sync that fails is another matter: the process
-//! ends, and its replicas count as damaged.
+//! Clients run the cores of `tinykv-client` and exchange wire protocol messages with the stores.
+//! Their requests come from one of two independent workload generators.
 //!
-//! The same seed gives the same trace on every machine: nothing here reads a clock or draws a
-//! number but from the seed, and no order depends on addresses or hashes.
+//! A run has two phases. In the safety phase any component may fail, and the invariants must hold
+//! after each event. In the liveness phase all faults are healed, and these conditions must hold
+//! within bounded time:
 //!
-//! # What travels how
+//! - Every key can be written, read and scanned.
+//! - The newest regions tile the key space, and placement's routes match them.
+//! - All replicas of a region are equal, and no removed peer remains.
 //!
-//! | from, to | as |
+//! Finally, the linearizability checker verifies the clients' histories key by key. A scan's
+//! results from each region must also match that region's state at one instant.
+//!
+//! The simulated operating system can fail any kind of call for any length of time. It reports a
+//! lack of descriptors, memory, disk space or quota, or that it is busy. A lack of space may show
+//! at the call itself or when a sync writes back the cache. The affected data is not yet
+//! acknowledged, so these errors may cause only a delay. Any other sync failure ends the process
+//! and marks its replicas as damaged.
+//!
+//! The same seed produces the same trace on every machine. All time and randomness derive from the
+//! seed, and no ordering depends on addresses or hashes.
+//!
+//! # Message encoding
+//!
+//! | between | encoding |
 //! | --- | --- |
-//! | peers | the bytes of the production transport, sealed, behind its hello; opened by its checks |
-//! | snapshots | message and region state as those bytes; the data as pairs, because its files are made of the streaming shell, which cluster tests of real processes cover |
-//! | clients and stores | the encoded requests and replies of the wire protocol; commands encoded once, as in the log |
-//! | stores' heartbeats, to each other and to placement; whatever else is asked of placement, its answers and orders | encoded and decoded, made and read by the production conversions |
+//! | peers | the production transport's checksummed frames, preceded by its hello and verified by its checks |
+//! | snapshots | message and region state in the same encoding; data as key-value pairs, because snapshot files belong to the streaming shell, which tests with real processes cover |
+//! | clients and stores | encoded requests and responses of the wire protocol; commands are encoded once, as in the log |
+//! | stores' heartbeats to each other and to placement; placement's other requests, responses and orders | encoded and decoded, using the production conversions |
 //!
-//! Between peers messages are also garbled: a bit turns over, bytes are missing under a good seal,
-//! the hello is of another cluster or of a start long gone. All of that is refused and counted.
+//! Messages between peers can also be corrupted: a bit is flipped, the payload is truncated under a
+//! valid checksum, or the hello names another cluster or a stale start. All such messages are
+//! rejected and counted.
 //!
 //! # Invariants
 //!
-//! Checked after each event that can break them; `I` is `invariants`, `D` is `invariants/durable`,
-//! `L` is `invariants/rounds`: what a leader may rest on its voters.
+//! Each invariant is checked after every event that can break it. In the table, `I` is
+//! `invariants`, `D` is `invariants/durable`, and `L` is `invariants/rounds`, which tracks what
+//! voters have promised their leader.
 //!
-//! | id | where |
+//! | id | checked by |
 //! | --- | --- |
 //! | R1 | `I::on_leader` |
-//! | R2 | `D::on_entries`: whatever a sync covers, on any store |
-//! | R3 | `I::on_election`: who comes to lead has what anybody has applied |
-//! | R4 | `I::on_applied`, by place and by effect; replicas are compared at the end |
-//! | R5 | `I::on_progress` within a life; `D::on_hard_state`, `D::on_vote`, `D::on_recovered` over restarts |
-//! | R6 | `I::on_commit` when a leader counts, `D::check_acknowledged` when it applies; joint: both halves |
+//! | R2 | `D::on_entries`: every synced entry, on any store |
+//! | R3 | `I::on_election`: a new leader has every entry that any replica has applied |
+//! | R4 | `I::on_applied`, by position and by effect; replicas are compared at the end |
+//! | R5 | `I::on_progress` while a process runs; `D::on_hard_state`, `D::on_vote`, `D::on_recovered` across restarts |
+//! | R6 | `I::on_commit` when a leader commits, `D::check_acknowledged` when it applies; both halves of a joint configuration |
 //! | R7 | `I::on_commit` |
-//! | R8 | `D::check_election`: elected by voters of the configuration in force; one change at a time: the core asserts |
-//! | R9 | R4, and the tree asserts that an applied index never falls |
-//! | R10 | `I::on_read`: it covers what was committed anywhere, is applied, of the own term, and rests on a round begun since |
+//! | R8 | `D::check_election`: elected by voters of the current configuration; the core asserts one change at a time |
+//! | R9 | R4, and the tree asserts that an applied index never decreases |
+//! | R10 | `I::on_read`: the read index covers all earlier commits, is applied, belongs to the leader's term, and is confirmed by a later round |
 //! | C1 | the checker, over all operations |
-//! | C2 | `L::on_lease`: counted from the round that was echoed; `L::on_send`: whom an echo binds does not vote |
-//! | R11 | liveness after healing; `placement/checks`: a leader knows where its peers are |
-//! | R12 | `I::on_send`: who hands over has no lease |
+//! | C2 | `L::on_lease`: a lease starts at the acknowledged round; `L::on_send`: a peer does not vote until its promise expires |
+//! | R11 | liveness after healing; `placement/checks`: a leader knows its peers' addresses |
+//! | R12 | `I::on_send`: a leader that transfers leadership has no lease |
 //! | M1 | `I::on_region`, `check_routes`, the tiling at the end |
-//! | M2 | `I::on_region`; at apply K6 in `watched` |
-//! | M3 | `I::on_lease`, in true time, sleeping groups too |
-//! | M4 | M1, R4 and the comparison at the end; `L::on_lease`: not renewed in a split |
-//! | M5 | M1, R4 and the comparison at the end; M3: a target that has taken in its source covers its keys |
-//! | M6 | a crash inside the installing of a snapshot; R4, `D::on_recovered`, the comparison at the end |
-//! | M7 | `I::on_region`, `I::on_leader`, `I::on_progress`, ghosts at the end |
+//! | M2 | `I::on_region`; at apply time, K6 in `watched` |
+//! | M3 | `I::on_lease`, in true time, including hibernating groups |
+//! | M4 | M1, R4 and the comparison at the end; `L::on_lease`: no renewal during a split |
+//! | M5 | M1, R4 and the comparison at the end; M3: a target's lease covers the keys of its merged source |
+//! | M6 | a crash during snapshot installation; R4, `D::on_recovered`, the comparison at the end |
+//! | M7 | `I::on_region`, `I::on_leader`, `I::on_progress`, leftover peers at the end |
 //! | M8, M9, M10 | `invariants/placement` |
 //! | M11 | liveness, with leaders that fail as they enter or leave a joint configuration |
 //! | M12 | `envelope` |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
-//! | K8 | `transactions/commit`: a commit that is refused takes no effect |
-//! | C3 | `invariants/placement`: the pace of timestamps |
+//! | K8 | `transactions/commit`: a rejected commit has no effect |
+//! | C3 | `invariants/placement`: the rate at which timestamps advance |
 //! | C4 | the checker |
-//! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it leaves |
+//! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it is sent |
 //! | D3, L1 | `D::on_recovered` |
-//! | D4 | `World::settle`: a process whose sync failed has ended; `Host::engine_failure`: no other error ends one |
-//! | D5, D6 | `Host::recover`: a crash is no damage, damage is seen; `D::on_recovered`: what was cut off stays so; `D::on_send`: the damaged promise nothing, nor do peers that the damage took |
-//! | D8 | liveness after space has come back; writes refused meanwhile took no effect, says the checker |
-//! | D9 | `placement::member`: a member with its log may take part; `world::members`: who was not removed goes on, who was removed ends |
-//! | K1 | the checker: what was refused never shows |
-//! | K4 | `host/work`: what comes after its deadline is refused at once; the checker |
+//! | D4 | `World::settle`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |
+//! | D5, D6 | `Host::recover`: damage is detected, and a crash is not reported as damage; `D::on_recovered`: discarded entries never reappear; `D::on_send`: peers that were damaged or lost neither vote nor acknowledge |
+//! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
+//! | D9 | `placement::member`: a member with its log may participate; `world::members`: a process exits if and only if it was removed |
+//! | K1 | the checker: a rejected write is never visible |
+//! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |
 //! | K6 | `watched` |
-//! | X5 | `store/collection`: compactions drop nothing that a replay needs; R4: no decision sees what may be gone |
+//! | X5 | `store/collection`: compactions drop nothing that a replay needs; R4: no decision depends on records that may have been collected |
 //!
-//! # Map
+//! # Modules
 //!
-//! `setup` is what a seed is run with, `minimize` makes a failing one smaller. `world` is the run
-//! itself, with its faults; `host` is a machine with a process on it, `store` and `placement` are the two
-//! kinds of processes, whose production tasks `runtime` polls; `client` is a client, `workload` what clients
-//! want; `invariants` is what must hold, `judge` whether a batch was real work.
+//! - `setup` holds the parameters of a run, and `minimize` shrinks those of a failing seed.
+//! - `world` drives the run and injects its faults.
+//! - `host` is a machine with one process on it. `store` and `placement` are the two kinds of
+//!   process, and `runtime` polls their production tasks.
+//! - `client` is a simulated client, and `workload` generates its requests.
+//! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
 mod client;
 mod envelope;
@@ -131,25 +143,26 @@ pub use schedule::Schedule;
 pub use setup::{Profile, Setup};
 pub use trace::Trace;
 
-/// How a seed ended.
+/// The result of running one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What happened.
+    /// Statistics of the run.
     pub report: Report,
-    /// What must never happen and did.
+    /// A description of the violation that ended the run, if any.
     pub violation: Option<String>,
-    /// Every line of the trace, if asked for.
+    /// The full trace, if it was requested.
     pub trace: Option<String>,
-    /// Faults that came, whether or not there was anything to strike.
+    /// Number of scheduled faults that came due, including those that had no target.
     pub struck: u64,
 }
 
-/// Runs one seed with all that it draws.
+/// Runs one seed with all of its faults enabled.
 pub fn run(seed: u64, profile: Profile, keep_trace: bool) -> Outcome {
     run_with(seed, &Setup::new(profile), keep_trace)
 }
 
-/// Runs one seed. A failed assertion of the code under test is a violation, too.
+/// Runs one seed with the given setup. A failed assertion in the code under test also counts as a
+/// violation.
 pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
     let mut world = world::World::new(seed, setup, keep_trace);
     let life = std::panic::AssertUnwindSafe(|| world.run());

@@ -1,13 +1,13 @@
-//! A failing seed is made smaller: what it does not need to fail is taken from it, piece by piece.
+//! Shrinks a failing seed by removing, step by step, everything that the failure does not need.
 //!
-//! A smaller run is another run, so it counts only if it fails in the same way: by the id that a
-//! violation begins with.
+//! A reduced setup produces a different run, so it is accepted only if it fails in the same way.
+//! Failures are compared by the id at the start of the violation message.
 
 use super::setup::Setup;
 use super::{Outcome, run_with};
 
-/// The smallest setup found with which the seed still fails as it does with the given one, and how;
-/// `None` if it does not fail.
+/// Searches for the smallest setup with which the seed fails in the same way as with `setup`.
+/// Returns `None` if the seed does not fail.
 pub fn minimize(seed: u64, setup: &Setup, progress: &mut dyn FnMut(&str)) -> Option<Smallest> {
     let first = run_with(seed, setup, false);
     let violation = first.violation.clone()?;
@@ -30,14 +30,14 @@ pub fn minimize(seed: u64, setup: &Setup, progress: &mut dyn FnMut(&str)) -> Opt
     Some(search.best)
 }
 
-/// What is left of a failing seed.
+/// The smallest failing run found for a seed.
 #[derive(Clone, Debug)]
 pub struct Smallest {
-    /// What it is run with.
+    /// The reduced setup.
     pub setup: Setup,
-    /// How it fails then.
+    /// The violation that the reduced setup produces.
     pub violation: String,
-    /// How many runs it took to find out.
+    /// Number of runs that the search took.
     pub runs: u64,
 }
 
@@ -45,13 +45,13 @@ struct Search<'a> {
     seed: u64,
     class: String,
     best: Smallest,
-    /// Faults that came in the smallest failing run so far.
+    /// Number of scheduled faults in the smallest failing run so far.
     struck: u64,
     progress: &'a mut dyn FnMut(&str),
 }
 
 impl Search<'_> {
-    /// Takes over a smaller setup if the seed still fails with it.
+    /// Tries a change to the setup, and keeps it if the seed still fails in the same way.
     fn attempt(&mut self, change: impl FnOnce(&mut Setup)) -> bool {
         let mut setup = self.best.setup.clone();
         change(&mut setup);
@@ -91,7 +91,7 @@ impl Search<'_> {
         }
     }
 
-    /// The end of the list of faults is cut off, by bisection.
+    /// Finds the shortest failing prefix of the fault sequence by bisection.
     fn faults(&mut self) {
         let (mut passes, mut fails) = (None, self.struck);
         while fails > passes.map_or(0, |passes: u64| passes + 1) {
@@ -116,11 +116,11 @@ impl Search<'_> {
     }
 }
 
-/// What kind of failure it is: the id that its sentence begins with.
+/// Returns the class of a violation, which is the id at the start of its message.
 fn class_of(violation: &str) -> &str {
     let head = violation.split(':').next().unwrap_or_default();
     match head {
-        // An assertion is known by its text, up to the figures in it.
+        // An assertion is identified by its text up to the first digit.
         "assertion" => violation
             .split(|c: char| c.is_ascii_digit())
             .next()

@@ -1,7 +1,7 @@
-//! The network of a simulated cluster: what is lost, doubled, late, or cut off.
+//! The simulated network, which drops, duplicates and delays messages, and can be partitioned.
 //!
-//! Pure: it decides the fate of a message, the world carries it out. Links are directed, so that
-//! a partition can be one-way.
+//! This module only decides what happens to each message; the simulator delivers it. Links are
+//! directed, so a partition can be one-way.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use tinykv_env::Prng;
 
 use super::setup::Setup;
 
-/// A machine's place in the network.
+/// A machine's network address.
 pub type Address = u64;
 
-/// How bad the weather is.
+/// Network conditions: fault rates and delays.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// One message in so many is lost; 0: none.
+    /// One in this many messages is lost; 0 disables loss.
     pub loss_one_in: u64,
-    /// One message in so many arrives twice; 0: none.
+    /// One in this many messages arrives twice; 0 disables duplication.
     pub double_one_in: u64,
-    /// One message in so many takes up to ten times as long, and one of four of these up to two
-    /// seconds; 0: none.
+    /// One in this many messages takes up to ten times as long, and a quarter of those take up to
+    /// two seconds; 0 disables these delays.
     pub late_one_in: u64,
-    /// One message in so many arrives once more, seconds later; 0: none.
+    /// One in this many messages arrives again seconds later; 0 disables replays.
     pub replay_one_in: u64,
-    /// One message between peers in so many is garbled on its way; 0: none.
+    /// One in this many messages between peers is corrupted; 0 disables corruption.
     pub garble_one_in: u64,
     /// Shortest delay.
     pub delay_min: Duration,
@@ -34,7 +34,7 @@ pub struct Weather {
 }
 
 impl Weather {
-    /// Nothing is lost, and quickly there.
+    /// A fast network without faults.
     pub const FAIR: Weather = Weather {
         loss_one_in: 0,
         double_one_in: 0,
@@ -45,7 +45,8 @@ impl Weather {
         delay_max: Duration::from_micros(500),
     };
 
-    /// Weather of a seed: each kind of fault is present in some seeds and absent in others.
+    /// Chooses random network conditions. Each kind of fault is enabled in some seeds and disabled
+    /// in others.
     pub fn draw(random: &mut Prng) -> Weather {
         let mut some = |least: u64, most: u64| match random.chance(2) {
             true => random.between(least, most),
@@ -66,7 +67,7 @@ impl Weather {
         }
     }
 
-    /// The same weather without some of its kinds.
+    /// Returns these conditions without the faults that `setup` disables.
     pub(super) fn limited(self, setup: &Setup) -> Weather {
         let limit = |kind: &str, one_in: u64| if setup.allows(kind) { one_in } else { 0 };
         Weather {
@@ -80,31 +81,31 @@ impl Weather {
     }
 }
 
-/// Which links a partition cuts.
+/// The shape of a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// One from all others.
+    /// One node is isolated from all others.
     Isolate,
-    /// One is heard by nobody, but hears.
+    /// One node can receive but not send.
     IsolateOneWay,
-    /// Two halves.
+    /// Two halves cannot reach each other.
     Halves,
-    /// One half is not heard by the other.
+    /// One half cannot send to the other.
     HalvesOneWay,
-    /// Everybody reaches two neighbours only.
+    /// Each node reaches only its two neighbours.
     Ring,
-    /// Two halves that only one member of each reaches all of.
+    /// Two halves are connected only by one node that reaches both.
     Bridge,
-    /// A leader from all other processes; clients reach it.
+    /// A leader is isolated from all other processes, but clients can reach it.
     Leader,
-    /// Two from each other; both reach all others.
+    /// Two nodes cannot reach each other, but both reach all others.
     Link,
-    /// One does not hear another one, and that is all.
+    /// A single link is cut in one direction.
     LinkOneWay,
 }
 
 impl Cut {
-    /// All there are.
+    /// All partition shapes.
     pub const ALL: [Cut; 9] = [
         Cut::Isolate,
         Cut::IsolateOneWay,
@@ -117,7 +118,7 @@ impl Cut {
         Cut::LinkOneWay,
     ];
 
-    /// One word for reports.
+    /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Cut::Isolate => "isolate",
@@ -133,20 +134,20 @@ impl Cut {
     }
 }
 
-/// Who can reach whom, and how messages fare.
+/// The state of all links, and the current network conditions.
 #[derive(Clone, Debug)]
 pub struct Network {
     weather: Weather,
-    /// Directed links that carry nothing.
+    /// Directed links that drop all messages.
     cut: BTreeSet<(Address, Address)>,
-    /// Messages that did not arrive.
+    /// Number of messages lost.
     pub lost: u64,
-    /// Messages that will arrive once more, long after.
+    /// Number of messages scheduled to arrive again after a long delay.
     pub replayed: u64,
 }
 
 impl Network {
-    /// A network whose links are all whole.
+    /// Creates a network with all links intact.
     pub fn new(weather: Weather) -> Network {
         Network {
             weather,
@@ -156,7 +157,8 @@ impl Network {
         }
     }
 
-    /// The delays after which a message arrives: none if it is lost, two if it is doubled.
+    /// Returns the delay of each copy of a message that arrives: none if it is lost, and several if
+    /// it is duplicated or replayed.
     pub fn send(&mut self, from: Address, to: Address, random: &mut Prng) -> Vec<Duration> {
         if from == to {
             return vec![Duration::ZERO];
@@ -174,7 +176,7 @@ impl Network {
         delays
     }
 
-    /// Whether messages from one to the other are dropped.
+    /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: Address, to: Address) -> bool {
         self.cut.contains(&(from, to))
     }
@@ -184,14 +186,14 @@ impl Network {
         self.cut.insert((from, to));
     }
 
-    /// Mends all links; with `weather` the weather changes too.
+    /// Restores all links, and switches to `weather` if it is given.
     pub fn heal(&mut self, weather: Option<Weather>) {
         self.cut.clear();
         self.weather = weather.unwrap_or(self.weather);
     }
 
-    /// Cuts links between `addresses`, whose order the seed draws. For [`Cut::Leader`] the first of
-    /// `addresses` is the leader.
+    /// Cuts links between `addresses`, which are shuffled first. For [`Cut::Leader`], the order is
+    /// kept and the first of `addresses` is the leader.
     pub fn partition(&mut self, cut: Cut, addresses: &[Address], random: &mut Prng) {
         let mut shuffled = addresses.to_vec();
         if cut != Cut::Leader {
@@ -210,7 +212,7 @@ impl Network {
             Cut::Halves => self.sever(&shuffled, middle, true),
             Cut::HalvesOneWay => self.sever(&shuffled, middle, false),
             Cut::Bridge => {
-                // The first belongs to both halves.
+                // The first node belongs to both halves.
                 if let Some((_, others)) = shuffled.split_first() {
                     self.sever(others, others.len() / 2, true);
                 }
@@ -241,7 +243,7 @@ impl Network {
         }
     }
 
-    /// Whether a message between peers is garbled on its way.
+    /// Decides at random whether a message between peers is corrupted in transit.
     pub fn garbles(&self, random: &mut Prng) -> bool {
         random.chance(self.weather.garble_one_in)
     }

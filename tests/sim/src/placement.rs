@@ -1,6 +1,6 @@
-//! The placement group of a simulated cluster: the production core of each member on a
-//! [`Host`](super::host::Host). Its tasks are polled when something happens, and what they want of the
-//! world becomes events. What travels is in [`message`].
+//! The placement group of a simulated cluster. Each member runs the production core on a
+//! [`Host`](super::host::Host). The core's tasks are polled after each event, and their syscalls
+//! become new events. [`message`] defines the requests and responses.
 
 mod answers;
 mod checks;
@@ -15,5 +15,5 @@ pub(super) use contacts::Contacts;
 pub(super) use member::{Member, url_of};
 pub(super) use message::{Question, Reply, located, request};
 
-/// The one group of the members.
+/// The id of the placement members' Raft group.
 pub(super) const GROUP: GroupId = GroupId(1);

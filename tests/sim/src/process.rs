@@ -1,4 +1,4 @@
-//! What the world can do to any process of the cluster, store or member of placement.
+//! The simulator's interface to any process of the cluster, whether store or placement member.
 
 use bytes::Bytes;
 use tinykv_env::CrashMode;
@@ -9,44 +9,45 @@ use super::envelope::Envelope;
 use super::event::Context;
 use super::host::{Computer, HostError, Work};
 
-/// A store or a member of placement: something on top of a host.
+/// A store or placement member that runs on a host.
 pub(super) trait Process {
     fn host(&mut self) -> &mut dyn AnyHost;
     fn start(&mut self, context: &mut Context) -> Result<(), HostError>;
     fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError>;
-    /// What runs on the host is gone with the process.
+    /// Drops the state of the code that runs on the host, because the process has stopped.
     fn end(&mut self);
 }
 
-/// A [`Host`](super::host::Host), whatever it replicates.
+/// A [`Host`](super::host::Host) with any state machine.
 pub(super) trait AnyHost {
-    /// Counts starts and stops.
+    /// Returns the number of the current lifetime, which counts starts and stops.
     fn life(&self) -> u64;
     fn is_running(&self) -> bool;
     fn computer(&mut self) -> &mut Computer;
-    /// The process is gone, and of the disk stays what the mode says.
+    /// Kills the process. `mode` determines which data the disk keeps.
     fn crash(&mut self, mode: CrashMode);
     fn post(&mut self, context: &mut Context, event: Event);
-    /// Whether it wants to lead, in this life and those to come.
+    /// Sets the leader priority, which persists across restarts.
     fn set_leader_priority(&mut self, context: &mut Context, leader_priority: LeaderPriority);
-    /// Whether it leads any group.
+    /// Returns whether the process leads any group.
     fn leads(&self) -> bool;
-    /// Returns whether it takes its disk for stalled.
+    /// Returns whether the process considers its disk stalled.
     fn is_stalled(&self) -> bool;
-    /// A heartbeat of another store arrives.
+    /// Handles a heartbeat from another store.
     fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat);
-    /// The connection to a process broke.
+    /// Handles a broken connection to another process.
     fn on_unreachable(&mut self, context: &mut Context, gone: StoreId);
-    /// Bytes of a peer arrive. While the log waits for space nothing comes in that makes it longer.
+    /// Delivers an envelope from a peer. Messages with entries are dropped while the log is waiting
+    /// for space.
     fn deliver(&mut self, context: &mut Context, envelope: &Envelope);
-    /// A snapshot has come over the network; whether it is here, whole and durably.
+    /// Stores a received snapshot, and returns whether it is complete and durable.
     fn receive_snapshot(
         &mut self,
         context: &mut Context,
         send: SnapshotSend,
         data: &[(Bytes, Bytes)],
     ) -> Result<bool, HostError>;
-    /// Turns a bit over in the log's last segment but one, if what follows proves that it was
-    /// durable. For a process that is about to be stopped.
+    /// Flips a bit in the log's second-to-last segment, if later frames prove that the segment was
+    /// durable. The caller must stop the process afterwards.
     fn damage_log(&mut self, place: u64) -> bool;
 }

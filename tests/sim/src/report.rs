@@ -1,4 +1,4 @@
-//! What a run was: enough to see that it was a real one.
+//! Statistics that show how much of the system a run exercised.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,27 +6,27 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// Figures of one run, or of many added up.
+/// The statistics of one run, or the totals of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Runs.
+    /// Number of runs.
     pub seeds: u64,
-    /// Virtual time.
+    /// Elapsed virtual time.
     #[serde(serialize_with = "seconds")]
     pub simulated: Duration,
-    /// Events handed out by the loop.
+    /// Number of events processed by the event loop.
     pub events: u64,
-    /// Operations that began.
+    /// Number of operations that clients began.
     pub operations: u64,
-    /// Of those, the ones whose effect or result a client was told.
+    /// Number of operations whose success was reported to the client.
     pub succeeded: u64,
-    /// Of those, the ones whose fate stayed open.
+    /// Number of operations whose outcome remained unknown.
     pub unknown: u64,
-    /// Faults that really fired, by kind.
+    /// Number of faults that took effect, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Rare paths that were taken, by name.
+    /// Number of times that each rare code path was taken, by name.
     pub probes: BTreeMap<&'static str, u64>,
-    /// Hash of the trace (of the traces, folded).
+    /// The hash of the trace, or the combined hash of all traces.
     pub trace_hash: u64,
 }
 
@@ -36,12 +36,12 @@ impl Report {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Counts a rare path.
+    /// Counts a hit of a rare code path.
     pub fn probe(&mut self, name: &'static str) {
         *self.probes.entry(name).or_default() += 1;
     }
 
-    /// Adds the figures of another run.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Report) {
         self.seeds += other.seeds;
         self.simulated += other.simulated;

@@ -1,5 +1,5 @@
-//! Production code in a simulated process: its tasks are polled when something happens, and what they
-//! want of the world ([`Syscall`]) becomes events.
+//! Runs asynchronous production code in a simulated process. Tasks are polled after each event, and
+//! their requests to the simulator ([`Syscall`]) become new events.
 
 mod syscalls;
 mod tasks;
@@ -19,25 +19,26 @@ use super::placement::Reply;
 pub(super) use self::syscalls::{Syscall, Syscalls};
 pub(super) use self::tasks::Tasks;
 
-/// Nothing waits for longer.
+/// Maximum duration of a sleep.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// The tasks of a process in one of its lives, and what they wait for.
+/// The tasks of one lifetime of a process, and their pending requests, calls and timers.
 pub(super) struct Runtime<S: StateMachine> {
     syscalls: Arc<Syscalls<S>>,
     tasks: Tasks,
     /// Requests that the shard has yet to answer.
     requests: BTreeMap<WaiterId, oneshot::Sender<Outcome<S::Reply>>>,
-    /// Calls of members of placement.
+    /// Calls to placement members that are in flight.
     calls: BTreeMap<u64, (StoreId, oneshot::Sender<Reply>)>,
     timers: BTreeMap<u64, oneshot::Sender<()>>,
-    /// Numbers calls and timers.
+    /// The last number assigned to a call or timer.
     last: u64,
-    /// What a task could not do that it always can, but on a disk that fails.
+    /// An error from a task's operation that can fail only on a faulty disk.
     pub(super) problem: Option<String>,
 }
 
-/// Tasks that are dropped may start others, which would keep the platform alive from its own queue.
+/// Drains the syscall queue. Dropped tasks may spawn others, which would keep the platform alive
+/// through its own queue.
 impl<S: StateMachine> Drop for Runtime<S> {
     fn drop(&mut self) {
         self.tasks = Tasks::default();
@@ -62,12 +63,13 @@ impl<S: StateMachine> Runtime<S> {
         self.tasks.spawn(task);
     }
 
-    /// Whether a task can go on.
+    /// Returns whether any task is ready to run.
     pub(super) fn is_awake(&self) -> bool {
         self.tasks.are_woken()
     }
 
-    /// Polls tasks and grants their syscalls until all wait. `note` sees each event for the shard.
+    /// Polls the tasks and executes their syscalls until all are blocked. `note` observes each
+    /// event sent to the shard.
     pub(super) fn run(
         &mut self,
         context: &mut Context,
@@ -133,7 +135,7 @@ impl<S: StateMachine> Runtime<S> {
         }
     }
 
-    /// The shard answers. False if no task asked.
+    /// Delivers a response from the shard. Returns `false` if no task sent the request.
     pub(super) fn on_outcome(&mut self, waiter: WaiterId, outcome: &Outcome<S::Reply>) -> bool {
         let Some(done) = self.requests.remove(&waiter) else {
             return false;
@@ -142,14 +144,14 @@ impl<S: StateMachine> Runtime<S> {
         true
     }
 
-    /// A member of placement answers a call.
+    /// Delivers a placement member's response to its caller.
     pub(super) fn on_reply(&mut self, call: u64, reply: Reply) {
         if let Some((_, done)) = self.calls.remove(&call) {
             let _gave_up_waiting = done.send(reply);
         }
     }
 
-    /// The connection to a member of placement broke: calls of it fail.
+    /// Fails all calls to a placement member whose connection broke.
     pub(super) fn on_member_gone(&mut self, member: StoreId) {
         let calls = self.calls.iter().filter(|(_, (of, _))| *of == member);
         let calls: Vec<u64> = calls.map(|(call, _)| *call).collect();
@@ -158,7 +160,7 @@ impl<S: StateMachine> Runtime<S> {
         }
     }
 
-    /// A timer has run out. False if no task waits for it any more.
+    /// Fires a timer. Returns `false` if no task is waiting for it.
     pub(super) fn on_timer(&mut self, number: u64) -> bool {
         let timer = self.timers.remove(&number);
         timer.is_some_and(|done| done.send(()).is_ok())

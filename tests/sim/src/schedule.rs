@@ -1,21 +1,22 @@
-//! The event loop: virtual time and what happens next.
+//! The event queue and virtual time.
 //!
-//! One queue, ordered by time and then by the order in which events were scheduled, so that the
-//! same seed gives the same order on every machine. Nothing runs but what the loop hands out.
+//! A single queue orders events by time, and then by the order in which they were scheduled. The
+//! same seed therefore gives the same order on every machine. All code runs in response to an event
+//! from this queue.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// Events that are still to come, earliest first.
+/// A queue of pending events, earliest first.
 #[derive(Debug)]
 pub struct Schedule<E> {
     now: Duration,
     scheduled: u64,
     queue: BinaryHeap<Scheduled>,
-    /// The events themselves, which the queue would move about: they are large.
+    /// The events, stored outside the heap because they are too large to move around.
     events: Vec<Option<E>>,
-    /// Places there that are free.
+    /// The free slots in `events`.
     free: Vec<usize>,
 }
 
@@ -23,12 +24,12 @@ pub struct Schedule<E> {
 struct Scheduled {
     at: Duration,
     number: u64,
-    /// Where among the events.
+    /// The event's slot in `events`.
     place: usize,
 }
 
 impl<E> Schedule<E> {
-    /// Nothing scheduled, at time zero.
+    /// Creates an empty schedule at time zero.
     pub fn new() -> Schedule<E> {
         Schedule {
             now: Duration::ZERO,
@@ -39,12 +40,12 @@ impl<E> Schedule<E> {
         }
     }
 
-    /// Simulated time: that of the event handed out last.
+    /// Returns the simulated time, which is that of the last event returned.
     pub fn now(&self) -> Duration {
         self.now
     }
 
-    /// Lets `event` happen after `delay`.
+    /// Schedules `event` to occur after `delay`.
     pub fn after(&mut self, delay: Duration, event: E) {
         self.scheduled += 1;
         let place = match self.free.pop() {
@@ -64,7 +65,8 @@ impl<E> Schedule<E> {
         });
     }
 
-    /// The next event not later than `until`, with time moved to it; else time moves to `until`.
+    /// Returns the next event that is due by `until`, and advances time to it. If there is none,
+    /// advances time to `until`.
     pub fn next(&mut self, until: Duration) -> Option<E> {
         match self.queue.peek() {
             Some(next) if next.at <= until => {
@@ -94,7 +96,7 @@ impl<E> Default for Schedule<E> {
 }
 
 impl Ord for Scheduled {
-    /// Reversed: the heap's greatest is the earliest.
+    /// Orders in reverse, so that the max-heap yields the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
     }

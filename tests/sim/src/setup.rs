@@ -1,6 +1,5 @@
-//! What a seed is run with: how much work it is, and which of its faults are taken away. A seed
-//! draws its environment by itself; the limits here only take from it, to find out what a failure
-//! really needs.
+//! The parameters of a run: its size and the faults that are disabled. The seed generates the
+//! environment. These limits only remove parts of it, to find out what a failure depends on.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -8,20 +7,21 @@ use std::time::Duration;
 
 use super::faults;
 
-/// How much work a seed is.
+/// The size of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
-    /// Six simulated seconds of faults: thousands of seeds fit into a test run.
+    /// Six simulated seconds of faults; fast enough for thousands of seeds in a test run.
     #[default]
     Quick,
-    /// Thirty simulated seconds of faults, more clients.
+    /// Thirty simulated seconds of faults, with more clients.
     Long,
-    /// Three stores with one region and no placement, a minute of faults: the measure of speed.
+    /// One minute of faults on three stores with one region and no placement; used to measure
+    /// speed.
     Three,
 }
 
 impl Profile {
-    /// As typed on the command line.
+    /// Returns the profile's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Profile::Quick => "quick",
@@ -38,7 +38,7 @@ impl Profile {
         }
     }
 
-    /// The fewest and the most clients there are.
+    /// Returns the minimum and maximum number of clients.
     pub(super) fn clients(self) -> (u64, u64) {
         match self {
             Profile::Quick => (4, 7),
@@ -47,29 +47,29 @@ impl Profile {
         }
     }
 
-    /// Whether a batch of such seeds meets everything there is.
+    /// Returns whether a batch with this profile is expected to hit every probe and fault.
     pub(super) fn has_everything(self) -> bool {
         self != Profile::Three
     }
 }
 
-/// A profile and what is taken from a seed.
+/// A profile and the limits applied to a seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Setup {
-    /// How much work a seed is.
+    /// The size of the run.
     pub profile: Profile,
-    /// Kinds of faults that do not happen; names are those of [`Setup::kinds`].
+    /// The disabled kinds of faults, named as in [`Setup::kinds`].
     pub without: BTreeSet<&'static str>,
-    /// Only the first so many faults happen.
+    /// Maximum number of scheduled faults; later ones are skipped.
     pub faults: Option<u64>,
-    /// At most so many clients.
+    /// Maximum number of clients.
     pub clients: Option<u64>,
-    /// How long the faults last, in milliseconds.
+    /// The duration of the fault phase, in milliseconds.
     pub phase_ms: Option<u64>,
 }
 
 impl Setup {
-    /// All of a profile.
+    /// Creates a setup with the given profile and no limits.
     pub fn new(profile: Profile) -> Setup {
         Setup {
             profile,
@@ -77,12 +77,12 @@ impl Setup {
         }
     }
 
-    /// What can be switched off.
+    /// Returns the kinds of faults that can be disabled.
     pub fn kinds() -> impl Iterator<Item = &'static str> {
         faults::kinds()
     }
 
-    /// As typed on the command line, behind the seed.
+    /// Returns the command line arguments that select this setup, to be placed after the seed.
     pub fn arguments(&self) -> String {
         let mut arguments = format!("--profile {}", self.profile.name());
         let mut add = |text: std::fmt::Arguments<'_>| {

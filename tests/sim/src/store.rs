@@ -1,5 +1,5 @@
-//! A simulated store: a [`Host`] of regions on which the production code runs that reports to placement
-//! ([`life`]) and serves clients ([`calls`]).
+//! A simulated store: a [`Host`] of regions that runs the production code for reporting to
+//! placement ([`life`]) and serving clients ([`calls`]).
 
 mod calls;
 mod collection;
@@ -36,33 +36,33 @@ use super::watched::Watched;
 
 pub(super) use self::space::shortage;
 
-/// How often a process looks at its condition.
+/// The interval at which a process checks its own condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Time a leader has for what the world orders.
+/// A leader's time limit for an order from the simulator.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One store of the cluster.
 pub(super) struct Store {
     pub(super) host: Host<Watched<StoreMachine>>,
-    /// Writes of clients that the shard has yet to answer.
+    /// Client writes that the shard has yet to answer.
     writes: BTreeMap<WaiterId, Mark>,
-    /// The connection to placement, if there is any.
+    /// The connection to placement, if the cluster has a placement group.
     link: Arc<Link>,
-    /// The clocks that the reporting reads, and the disk with the store's identity, on which nothing fails.
+    /// The clocks for the reporting code, and a fault-free disk for the store's identity.
     env: SimEnv,
-    /// While the process runs.
+    /// The production services, present while the process runs.
     life: Option<Life>,
     is_founded: bool,
-    /// Whether placement removed the store, and its process ended for good.
+    /// Whether placement removed the store, and its process has exited permanently.
     pub(super) has_left: bool,
-    /// Whether the world said which peers are new after damage of the log.
+    /// Whether the simulator has reported which peers were created after the log was damaged.
     knows_new_peers: bool,
     shortage: Shortage,
     collection: Arc<Collection>,
 }
 
 impl Store {
-    /// A store that reports to these members of placement.
+    /// Creates a store that reports to the given placement members.
     pub(super) fn new(host: Host<Watched<StoreMachine>>, members: Contacts) -> Store {
         let env = SimEnv::new(host.id.0);
         env.set_capacity(Some(1 << 40));
@@ -80,7 +80,7 @@ impl Store {
         }
     }
 
-    /// Takes what the shard has answered, and lets the reporting go on.
+    /// Delivers the shard's responses, and runs the store's tasks until all are blocked.
     fn settle(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.host.running else {
             return Ok(());
@@ -114,7 +114,7 @@ impl Store {
         }
     }
 
-    /// There is a cluster: the store begins to report, and does so in each life from now on.
+    /// Starts reporting to the bootstrapped cluster, now and after every restart.
     pub(super) fn join(&mut self, context: &mut Context) -> Result<(), HostError> {
         self.is_founded = true;
         if let Some(life) = &mut self.life
@@ -125,7 +125,7 @@ impl Store {
         self.settle(context)
     }
 
-    /// A member of placement says something.
+    /// Handles a response or order from a placement member.
     pub(super) fn on_told(
         &mut self,
         context: &mut Context,
@@ -143,7 +143,7 @@ impl Store {
         self.settle(context)
     }
 
-    /// The connection to a member of placement broke.
+    /// Handles a broken connection to a placement member.
     pub(super) fn on_member_gone(
         &mut self,
         context: &mut Context,
@@ -156,12 +156,12 @@ impl Store {
         self.settle(context)
     }
 
-    /// It is told by its settings who the members of placement are.
+    /// Sets the list of placement members, as the store's settings would.
     pub(super) fn set_contacts(&mut self, members: Vec<StoreId>) {
         self.link.learn(members);
     }
 
-    /// The region is to be split at these keys, with ids of placement.
+    /// Requests a split of the region at `keys`, with ids allocated by placement.
     pub(super) fn request_split(&mut self, region: &Region, keys: Vec<Bytes>) {
         let Some(life) = &mut self.life else {
             return;
@@ -176,7 +176,7 @@ impl Store {
         });
     }
 
-    /// The world orders something where there is no placement.
+    /// Sends an admin request from the simulator directly to the shard, bypassing placement.
     pub(super) fn admin(&mut self, context: &mut Context, group: GroupId, action: AdminAction) {
         let request = AdminRequest {
             group,
@@ -187,8 +187,9 @@ impl Store {
         self.host.post(context, Event::Admin(request));
     }
 
-    /// Whether damage may have taken peers out of the log, and neither placement nor the world has said
-    /// which ones are new.
+    /// Returns whether the store needs to learn which peers are new. This is the case if log damage
+    /// may have erased peers, and neither placement nor the simulator has supplied that
+    /// information.
     pub(super) fn wants_new_peers(&self) -> bool {
         let is_alone = self.life.is_some() && (self.link.is_empty() || !self.is_founded);
         is_alone && !self.knows_new_peers && self.host.config.log_was_damaged
@@ -199,7 +200,8 @@ impl Store {
         self.host.post(context, Event::NewPeersFrom(first));
     }
 
-    /// Where there is no placement the world says what became of a region whose peer has no leader.
+    /// Destroys a leaderless peer if `known`, the region's current state, shows that it is an
+    /// orphan. The simulator calls this in clusters without placement.
     pub(super) fn on_orphan(
         &mut self,
         context: &mut Context,
@@ -221,7 +223,7 @@ impl Store {
         }
     }
 
-    /// The process looks at its condition.
+    /// Runs the periodic check of the process's condition, and schedules the next one.
     fn look(&mut self, context: &mut Context) {
         let interval = self.host.computer.clock.true_time(LOOK_INTERVAL);
         context.after(interval, self.host.id, self.host.life, Work::Report);
@@ -282,15 +284,15 @@ impl Process for Store {
     }
 }
 
-/// The ids of stores, from which theirs addresses follow.
+/// Returns the id of the store at `index`. Its address derives from this id.
 pub(super) fn store_id(index: usize) -> StoreId {
     StoreId(FIRST_STORE + index as u64)
 }
 
-/// Where a store is.
+/// Returns a store's address.
 pub(super) fn address(store: StoreId) -> String {
     format!("127.0.0.1:{store}")
 }
 
-/// As placement hands them out.
+/// The id of the first store, as placement allocates it.
 pub(super) const FIRST_STORE: u64 = 1_000;

@@ -1,5 +1,5 @@
-//! The simulator itself: the same seed gives the same run, and a few seeds are clean. `lab sim` runs
-//! batches, and checks that they hit every required fault.
+//! Tests of the simulator itself: the same seed gives the same run, and a few seeds pass. `lab sim`
+//! runs batches, and checks that they hit every required fault.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tinykv_env::Prng;
 
 use super::{Network, Profile, Report, Schedule, Trace, Weather, judge_batch, run};
 
-/// A world of nothing but messages: what the event loop alone must get right.
+/// Returns the trace hash of a simulation that only passes messages, to test the event loop alone.
 fn toy_trace(seed: u64) -> u64 {
     let mut random = Prng::new(seed);
     let mut network = Network::new(Weather::draw(&mut random));

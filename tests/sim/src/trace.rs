@@ -1,4 +1,4 @@
-//! What happened in a run, line by line: hashed always, kept only when somebody wants to read it.
+//! A line-by-line trace of a run. It is always hashed, but its text is kept only on request.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// An empty trace; with `keep` its lines can be read afterwards.
+    /// Creates an empty trace. With `keep`, its lines can be read afterwards.
     pub fn new(keep: bool) -> Trace {
         Trace {
             hash: 0xcbf2_9ce4_8422_2325,
@@ -33,24 +33,24 @@ impl Trace {
         }
     }
 
-    /// Adds a line for whoever reads the trace; it is not part of the hash.
+    /// Adds a line to the text only, without affecting the hash.
     pub fn detail(&mut self, now: Duration, what: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.text {
             let _ = fmt::write(text, format_args!("{:>12.6}   {what}\n", now.as_secs_f64()));
         }
     }
 
-    /// FNV-1a over all lines.
+    /// Returns the FNV-1a hash of all lines.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// Lines so far.
+    /// Returns the number of hashed lines.
     pub fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// All lines, if they were kept.
+    /// Returns the text of the trace, if it was kept.
     pub fn text(&self) -> Option<&str> {
         self.text.as_deref()
     }

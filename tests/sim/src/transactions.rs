@@ -1,12 +1,14 @@
-//! Clients of transactions over all regions: tellers that move money between accounts, and do other [jobs](tinykv_isolation::jobs).
+//! Transactional clients, called tellers, that transfer money between accounts across all regions
+//! and run other [jobs](tinykv_isolation::jobs).
 //!
-//! They speak the protocol of TiKV's clients with the messages of the wire, and find their way by the cores of
-//! `tinykv-client`. They die between any two of their messages, and any request may arrive once more, seconds
-//! later. What they have read and committed stands in a [history](tinykv_isolation::history), which is checked as a whole: every read
-//! must have seen what was committed up to its timestamp, and nothing else.
+//! Tellers use the wire protocol of TiKV's clients, and route requests with the cores of
+//! `tinykv-client`. A teller may crash between any two messages, and any request may arrive again
+//! seconds later. All reads and commits are recorded in a [history](tinykv_isolation::history),
+//! which is checked as a whole. Every read must see exactly the commits up to its timestamp.
 //!
-//! Tellers are tasks on one machine, the bank. It sends and waits by [`net`]; the world gives it answers and
-//! time. There is a bank only where there is placement, which gives out the timestamps.
+//! Tellers are tasks on one machine, the bank. The bank sends and waits through [`net`], and the
+//! simulator delivers its responses and timers. Only seeds with a placement group have a bank,
+//! because placement allocates the timestamps.
 
 mod backups;
 mod commit;
@@ -36,25 +38,25 @@ use teller::Teller;
 
 pub(super) use net::Syscall;
 
-/// The machine of the tellers.
+/// The machine on which the tellers run.
 pub(super) struct Bank {
     net: Arc<Net>,
     tasks: Tasks,
     history: Arc<History>,
     keys: Vec<String>,
-    /// The reads of raw keys by backups, and what went wrong with them.
+    /// The raw key reads and the violations that the backup task reports.
     findings: Option<mpsc::Receiver<Result<Operation, String>>>,
     tellers: usize,
-    /// What the tasks wait for: answers by the numbers of their calls, and points in time.
+    /// Calls in flight, by call number. `timers` holds the pending timers in the same way.
     answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
     timers: BTreeMap<u64, oneshot::Sender<()>>,
     last_timer: u64,
-    /// Timestamps, by the time at which they were asked for.
+    /// Pending timestamp requests, by the time at which they were sent.
     draws: Vec<(u64, oneshot::Sender<u64>)>,
 }
 
 impl Bank {
-    /// A bank whose accounts have the first of these keys. `index` is its number among the clients.
+    /// Creates a bank whose accounts are the first few of `keys`. `index` is its client number.
     pub(super) fn new(index: usize, keys: Vec<String>, mut random: Prng) -> Bank {
         let tellers = random.between(1, 3) as usize;
         Bank {
@@ -87,13 +89,14 @@ impl Bank {
             self.tasks.spawn(teller.work());
         }
         if self.tellers == 1 {
-            // Stores have to be quiet for it: every read tells its store of a newer version.
+            // This race needs otherwise idle stores, because every read advances its store's latest
+            // version.
             self.tellers += 1;
             self.tasks.spawn(self.teller().chase_changes());
         }
     }
 
-    /// Tellers come to an end, and it is found out what became of each transaction.
+    /// Stops the tellers, and starts the audit that determines each transaction's outcome.
     pub(super) fn close(&mut self) {
         self.net.close();
         let teller = self.teller();
@@ -108,14 +111,15 @@ impl Bank {
         }
     }
 
-    /// Polls the tasks that can go on. Returns what they want.
+    /// Polls the ready tasks, and returns their syscalls.
     pub(super) fn run(&mut self, now: Duration) -> Vec<Syscall> {
         self.net.set_time(now);
         self.tasks.run();
         self.net.take()
     }
 
-    /// Has a call of a store answered. Stores have no connections of their own here.
+    /// Makes a call on behalf of a store, because simulated stores have no client connections of
+    /// their own.
     pub(super) fn run_errand(&mut self, errand: Errand) {
         let net = Arc::clone(&self.net);
         self.tasks.spawn(async move {
@@ -123,7 +127,8 @@ impl Bank {
                 Errand::Transactional(key, call, done) => {
                     relay(net.call_as(&text(&key), *call), done).await
                 }
-                // The coordinator stalls between two steps, and others have to finish its work.
+                // Drop the call, so that the coordinator stalls between two steps and others must
+                // finish its work.
                 Errand::Raw(..) if !net.is_closing() && net.chance(30) => {}
                 Errand::Raw(key, request, done) => {
                     relay(
@@ -155,7 +160,7 @@ impl Bank {
         }
     }
 
-    /// Returns the number of the timer.
+    /// Registers a timer and returns its number.
     pub(super) fn await_time(&mut self, done: oneshot::Sender<()>) -> u64 {
         self.last_timer += 1;
         self.timers.insert(self.last_timer, done);
@@ -180,7 +185,7 @@ impl Bank {
         }
     }
 
-    /// What is still open of the audit.
+    /// Describes the audit's remaining work, or returns `None` if it is complete.
     pub(super) fn problem(&self) -> Option<String> {
         if self.history.is_audited() {
             return None;
@@ -192,7 +197,7 @@ impl Bank {
         ))
     }
 
-    /// Whether everything that was read and committed fits together. Returns the reads of raw keys.
+    /// Checks all reads and commits for consistency. Returns the backups' reads of raw keys.
     pub(super) fn check(&self) -> Result<Vec<Operation>, String> {
         self.history.check()?;
         self.findings
@@ -201,13 +206,13 @@ impl Bank {
             .collect()
     }
 
-    /// Rare paths that were taken since this was asked last.
+    /// Returns the probes that were hit since the last call.
     pub(super) fn take_probes(&self) -> Vec<&'static str> {
         self.history.take_probes()
     }
 }
 
-/// A call that the bank makes for a store.
+/// A call that the bank makes on behalf of a store.
 pub(super) enum Errand {
     Transactional(Bytes, Box<RegionCall>, oneshot::Sender<RegionAnswer>),
     Raw(
@@ -217,7 +222,7 @@ pub(super) enum Errand {
     ),
 }
 
-/// Makes a call for as long as its store waits for the answer.
+/// Runs a call and forwards its response. Cancels the call if the store stops waiting.
 async fn relay<T>(call: impl Future<Output = Option<T>>, mut done: oneshot::Sender<T>) {
     let answer = tokio::select! {
         biased;
@@ -229,7 +234,7 @@ async fn relay<T>(call: impl Future<Output = Option<T>>, mut done: oneshot::Send
     }
 }
 
-/// The text of a value.
+/// Converts a value to a string.
 fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,5 +1,5 @@
-//! A state machine with somebody who watches: what each command answered is told to the observer,
-//! so that R4 can be checked by the effect of entries and not by their place alone.
+//! A state machine wrapper that reports each command's response to the observer. This lets the
+//! simulator check R4 by the effects of entries, not only by their positions.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tinykv_replica::{
     RegionState, StateMachine,
 };
 
-/// The production machine inside.
+/// A production state machine whose commands and responses are observed.
 #[derive(Debug)]
 pub(super) struct Watched<S>(pub(super) S);
 

@@ -1,11 +1,11 @@
-//! What clients want. There are two generators that share nothing but this page; the seed says
-//! which one is at work.
+//! Client workloads. The seed selects one of two generators, which share only this module.
 //!
-//! * [`mixed`]: every client throws dice for every operation, with weights of the seed.
-//! * [`scripted`]: clients follow scripts through phases that all of them go through together.
+//! * [`mixed`]: each client chooses every operation at random, with weights that depend on the
+//!   seed.
+//! * [`scripted`]: clients follow scripts, and move through a sequence of phases together.
 //!
-//! Keys are registers, lists and counters, and stay what they are; together they are a fixed set,
-//! so that a scan has to show all of them and nothing else.
+//! Each key is a register, a list or a counter for the whole run. The set of keys is fixed, so a
+//! scan must account for all of them and return no others.
 
 mod mixed;
 mod scripted;
@@ -20,16 +20,16 @@ use tinykv_checker::{Action, Operation, Outcome, Value};
 
 use super::report::Report;
 
-/// Something that a client wants.
+/// An operation for a client to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Operations on keys of any regions, all at one instant.
+    /// Atomic operations on keys in any regions.
     Together(BTreeMap<String, Action>),
     One {
         key: String,
         action: Action,
     },
-    /// The keys from the first on and below the second, both perhaps empty.
+    /// A scan of the half-open range from `from` to `upto`. An empty bound means unbounded.
     Scan {
         from: String,
         upto: String,
@@ -37,9 +37,9 @@ pub(super) enum Wanted {
         limit: Option<u64>,
     },
     BatchGet(Vec<String>),
-    /// Registers alone.
+    /// A batch of writes, to registers only.
     BatchPut(Vec<(String, Value)>),
-    /// The registers from the first key on and below the second.
+    /// A deletion of the registers in the half-open range from `from` to `upto`.
     Remove {
         from: String,
         upto: String,
@@ -68,22 +68,22 @@ impl Wanted {
     }
 }
 
-/// A generator.
+/// A generator of client operations.
 pub(super) trait Workload {
-    /// Stores can call each other, so operations on keys of several regions may be one transaction.
+    /// Enables transactions across regions, which require that stores can call each other.
     fn allow_transactions(&mut self) {}
 
-    /// What a client does now.
+    /// Returns a client's next operation.
     fn next(&mut self, client: usize, now: Duration) -> Wanted;
 
-    /// How long it pauses before it does something else.
+    /// Returns the pause before a client's next operation.
     fn pause(&mut self, client: usize, now: Duration) -> Duration;
 
-    /// What it wanted has come to this.
+    /// Handles the results of a client's last operation.
     fn on_finished(&mut self, client: usize, operations: &[Operation], report: &mut Report);
 }
 
-/// Draws a generator.
+/// Chooses a random generator.
 pub(super) fn draw(keys: &Keys, clients: usize, random: &mut Prng) -> Box<dyn Workload> {
     match random.below(5) {
         0..3 => Box::new(mixed::Mixed::draw(keys.clone(), clients, random.fork())),
@@ -103,11 +103,11 @@ pub(super) struct Keys {
     pub(super) counters: Vec<String>,
 }
 
-/// Above all registers and below all lists.
+/// A key that sorts after all registers and before all lists.
 const BEHIND_REGISTERS: &str = "l";
 
 impl Keys {
-    /// Between five and ten keys, or so many times as many.
+    /// Generates between five and ten keys, multiplied by `times`.
     pub(super) fn draw(times: u64, random: &mut Prng) -> Keys {
         let mut some = |first: char, count: u64| -> Vec<String> {
             let count = random.between(count, count * 2) * times;
@@ -120,7 +120,7 @@ impl Keys {
         }
     }
 
-    /// In order.
+    /// Returns all keys in ascending order.
     pub(super) fn all(&self) -> Vec<String> {
         let Keys {
             registers,
@@ -133,7 +133,7 @@ impl Keys {
     }
 }
 
-/// A write to a key, of the kind that fits it; `tag` is used once in a run.
+/// Returns a write that suits the key's type. `tag` must be unique within the run.
 pub(super) fn write_to(key: &str, tag: String) -> Wanted {
     let action = match key.as_bytes().first() {
         Some(b'l') => Action::Append(tag + ";"),
@@ -143,7 +143,8 @@ pub(super) fn write_to(key: &str, tag: String) -> Wanted {
     Wanted::one(key, action)
 }
 
-/// What a client last saw in each register: compare-and-swap builds on it.
+/// The value that a client last saw in each register, used as the expected value of a
+/// compare-and-swap.
 #[derive(Debug, Default)]
 struct Seen(BTreeMap<String, Option<Value>>);
 

@@ -1,4 +1,4 @@
-//! The cluster, its clients and its faults: one seed from beginning to end.
+//! Runs one seed from start to finish: the cluster, its clients and its faults.
 
 mod admin_call;
 mod clients;
@@ -40,50 +40,51 @@ use self::founding::{Founding, Ids};
 use self::members::Newcomer;
 use self::size::Size;
 
-/// Fewer operations than that are no proof of anything.
+/// Minimum number of successful operations for a run to be meaningful.
 const SUCCEEDED_MIN: u64 = 9;
 
-/// In fair weather a cluster is founded within this time.
+/// Time limit for bootstrapping a cluster on a fault-free network.
 const FOUNDING_MAX: Duration = Duration::from_secs(10);
 
-/// Far above what the longest run takes.
+/// Maximum number of events in a run, far above what the longest run needs.
 const EVENTS_MAX: u64 = 5_000_000;
 
-/// One run.
+/// The complete state of one run.
 pub(super) struct World {
     context: Context,
     stores: Vec<Store>,
-    /// The placement group; empty in the seeds in which the world itself does its work.
+    /// The placement group. Empty in seeds where the simulator does placement's work.
     members: Vec<Member>,
-    /// Processes that are to join it.
+    /// Processes that were started to join the placement group.
     newcomers: Vec<Newcomer>,
-    /// Members that somebody wanted to leave.
+    /// Members whose removal was requested.
     removals_of_members: Vec<PeerId>,
-    /// Whom each client takes for the members of placement, by number.
+    /// Each client's view of the placement group, by client number.
     contacts: Vec<Contacts>,
     clients: Vec<Client>,
-    /// Clients of transactions; its number is that behind the last client.
+    /// The transactional clients. The bank's client number follows that of the last ordinary
+    /// client.
     bank: Option<Bank>,
     workload: Box<dyn Workload>,
     plan: Plan,
-    /// Replaces plan and workload in some seeds.
+    /// The slow-disk drill, which replaces the fault plan and the workload in some seeds.
     drill: Option<Drill>,
-    /// All keys there are.
+    /// All keys of the run.
     keys: Vec<String>,
     ids: Ids,
     founding: Founding,
     setup: Setup,
     size: Size,
-    /// Removals that were asked for, by region, with its membership's version then: while that
-    /// stands, a voter may be about to go.
+    /// Each region's membership version when a peer's removal was last requested. While the region
+    /// remains at that version, it may be about to lose a voter.
     removals: BTreeMap<GroupId, u64>,
-    /// Faults that came so far.
+    /// Number of scheduled faults that have come due.
     struck: u64,
     history: Vec<Operation>,
-    /// Writes of the liveness phase.
+    /// Number of writes in the liveness phase.
     last_writes: u64,
     safety_until: Duration,
-    /// Set when the faults are over: by when the cluster must be whole again.
+    /// The progress and deadline of the liveness phase, set once the faults are healed.
     healed: Option<Healed>,
 }
 
@@ -160,12 +161,12 @@ impl World {
         }
     }
 
-    /// Everything from bootstrap to the verdict: what must never happen and did.
+    /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
     pub(super) fn run(&mut self) -> Option<String> {
         self.live().err().or_else(|| self.judge().err())
     }
 
-    /// What there is to tell of a run.
+    /// Consumes the world and returns the run's outcome.
     pub(super) fn into_outcome(self, violation: Option<String>) -> Outcome {
         let mut report = self.context.report;
         report.simulated = self.context.schedule.now();
@@ -289,7 +290,7 @@ impl World {
         Ok(())
     }
 
-    /// The data of a snapshot arrives; its sender hears of it.
+    /// Delivers a snapshot's data, and reports the result to its sender.
     fn on_snapshot(
         &mut self,
         from: StoreId,
@@ -305,7 +306,7 @@ impl World {
         self.settle(to.store, received.map(|_| ()))
     }
 
-    /// Work of one process in one of its lives; a paused one does it later.
+    /// Runs work for one lifetime of a process, or defers it while the process is paused.
     fn work(&mut self, at: StoreId, life: u64, work: Work) -> Result<(), String> {
         let now = self.context.now();
         let host = self.host(at);
@@ -322,7 +323,7 @@ impl World {
         self.settle(at, outcome)
     }
 
-    /// A heartbeat between stores; a paused one hears it later.
+    /// Delivers a heartbeat between stores, or defers it while the receiver is paused.
     fn hear(&mut self, to: StoreId, from: StoreId, heartbeat: Heartbeat) {
         let now = self.context.now();
         let (host, context) = self.host_and_context(to);
@@ -367,7 +368,8 @@ impl World {
         self.settle(at, outcome)
     }
 
-    /// A machine that reached its crash point is down; it comes back later.
+    /// Handles the result of a process's work. A process that crashed is stopped, and restarts
+    /// later.
     fn settle(&mut self, at: StoreId, outcome: Result<(), HostError>) -> Result<(), String> {
         let host = self.host(at);
         match outcome {
@@ -409,7 +411,7 @@ impl World {
         self.context.schedule.after(downtime, restart);
     }
 
-    /// A process is gone, and others notice that.
+    /// Stops a process, and notifies the other processes and its clients.
     fn stop(&mut self, at: StoreId, mode: CrashMode) {
         let (process, _) = self.process_and_context(at);
         process.end();
@@ -424,14 +426,14 @@ impl World {
         self.break_connections(at);
     }
 
-    /// All processes that run or will again.
+    /// Returns all processes that are running or will restart.
     fn addresses(&self) -> Vec<StoreId> {
         let members = self.living_members().map(|member| member.host.id);
         let stores = self.stores.iter().filter(|store| !store.has_left);
         members.chain(stores.map(|store| store.host.id)).collect()
     }
 
-    /// All stores.
+    /// Returns the ids of all stores.
     fn store_ids(&self) -> impl Iterator<Item = StoreId> {
         self.stores.iter().map(|store| store.host.id)
     }

@@ -1,21 +1,21 @@
-//! What became of every attempt of a write, as the stores know it: K2 and K4 from their side.
+//! Tracks the outcome of every write attempt on the stores, to check K2 and K4 from their side.
 //!
-//! A client may send a write again only after proof that it was not applied. Whether it had that
-//! proof, its own words do not tell: so the stores say of every proposal whether an earlier one of
-//! the same call was refused for certain.
+//! A client may resend a write only with proof that it was not applied. The client's own reports
+//! cannot establish that it had such proof. The stores therefore check, for every proposal, that
+//! any earlier proposal of the same call was definitely rejected.
 
 use std::collections::BTreeMap;
 
 use super::message::Mark;
 
-/// Writes that were proposed and not refused, by client and call: the attempt.
+/// The attempt number of each write that was proposed and not rejected, by client and call.
 #[derive(Debug, Default)]
 pub(crate) struct Fates {
     proposed: BTreeMap<(usize, u64), u64>,
 }
 
 impl Fates {
-    /// A store proposes a write.
+    /// Records that a store proposes a write. Fails if an earlier attempt may have been applied.
     pub(crate) fn on_proposed(&mut self, mark: Mark) -> Result<(), String> {
         let Mark {
             client,
@@ -31,7 +31,7 @@ impl Fates {
         }
     }
 
-    /// A proposed write was certainly not applied and never will be.
+    /// Records that a proposed write was not applied and never will be.
     pub(crate) fn on_refused(&mut self, mark: Mark) {
         self.proposed.remove(&(mark.client, mark.call));
     }

@@ -1,5 +1,5 @@
-//! What travels between clients and stores: the messages of the wire, encoded and decoded on each
-//! hop, and a mark that says whose they are.
+//! Messages between clients and stores. Each is a wire protocol message, encoded and decoded on
+//! every hop, with a mark that identifies its client and call.
 
 use bytes::Bytes;
 use prost::Message;
@@ -9,7 +9,7 @@ use tinykv_proto::{backup, kvrpcpb, store};
 use tinykv_store::serve::Calls;
 use tonic::Status;
 
-/// A request on its way to a store, or its answer on the way back.
+/// An encoded request to a store, or its encoded response.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) mark: Mark,
@@ -17,25 +17,25 @@ pub(crate) struct Packet {
     pub(crate) bytes: Bytes,
 }
 
-/// Whose a request is.
+/// The client, call and attempt that a request belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
     pub(crate) client: usize,
-    /// Numbers the calls of a client; all attempts of one ask for the same.
+    /// Sequence number of the client's call. All attempts of a call request the same operation.
     pub(crate) call: u64,
-    /// Numbers the attempts of a client; an answer to an earlier one is ignored.
+    /// Sequence number of the client's attempt. Responses to earlier attempts are ignored.
     pub(crate) attempt: u64,
 }
 
 macro_rules! methods {
     ($($name:ident: $request:ty => $told:expr),* $(,)?) => {
-        /// What kind of request it is.
+        /// The kind of a request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
             $($name),*
         }
 
-        /// A request.
+        /// A decoded request to a store.
         #[derive(Clone, Debug)]
         pub(crate) enum Asked {
             $($name($request)),*
@@ -48,14 +48,16 @@ macro_rules! methods {
         })*
 
         impl Method {
-            /// Whether it may be repeated.
+            /// Returns whether the request reads or writes, which determines whether it may be
+            /// resent.
             pub(crate) fn access(self) -> Access {
                 match self {
                     $(Method::$name => <$request as Ask>::ACCESS),*
                 }
             }
 
-            /// What the real store answers to a request.
+            /// Serves an encoded request with the production store code, and returns the encoded
+            /// response.
             pub(crate) async fn serve(
                 self,
                 calls: &Calls,
@@ -71,7 +73,7 @@ macro_rules! methods {
                 }
             }
 
-            /// What an answer amounts to, as the production client sees it.
+            /// Decodes a response and classifies it as the production client does.
             pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Told, Failure> {
                 match self {
                     $(Method::$name => {
@@ -90,7 +92,7 @@ macro_rules! methods {
                 }
             }
 
-            /// The request as a packet, for the region that the context names.
+            /// Encodes the request as a packet for the region named in `context`.
             pub(crate) fn packet(self, mark: Mark, context: kvrpcpb::Context) -> Packet {
                 let method = self.method();
                 let bytes = match self {
@@ -117,7 +119,7 @@ methods!(
     BatchPut: kvrpcpb::RawBatchPutRequest => |_| Told::Done,
     DeleteRange: kvrpcpb::RawDeleteRangeRequest => Told::DeleteRange,
     Together: store::RawWriteRequest => |it| Told::Together(it.outcome),
-    // Their answers are read where they are asked.
+    // The callers of these methods decode the responses themselves.
     Locking: store::RawLockingRequest => |_| Told::Done,
     TransactionGet: kvrpcpb::GetRequest => |_| Told::Done,
     Prewrite: kvrpcpb::PrewriteRequest => |_| Told::Done,
@@ -133,10 +135,10 @@ methods!(
     Restore: backup::RestoreFileRequest => |_| Told::Done,
 );
 
-/// An answer.
+/// A store's successful response.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
-    /// There is nothing to say but that it was done.
+    /// The request succeeded and returns no data.
     Done,
     Get(kvrpcpb::RawGetResponse),
     Swap(kvrpcpb::RawCasResponse),

@@ -1,5 +1,5 @@
-//! What a client wants, and what it came to: calls to stores by the cores of the production client,
-//! operations for the checker.
+//! A client's task. The cores of the production client split it into calls to stores, and the
+//! results become operations for the checker.
 
 use std::time::Duration;
 
@@ -17,24 +17,24 @@ use super::super::workload::Wanted;
 use super::message::{Asked, Told};
 use super::together;
 
-/// Something wanted, on its way.
+/// A workload request in progress.
 #[derive(Debug)]
 pub(super) enum Task {
-    /// One call.
+    /// A single call on one key.
     One { key: String, action: Action },
-    /// One call for several keys, ascending.
+    /// A single call on several keys, in ascending order.
     Together(Vec<(String, Action)>),
-    /// Pages, each from one region.
+    /// A scan that reads each page from one region.
     Scan(Pages),
-    /// Reads, region by region.
+    /// A batch of reads, sent region by region.
     BatchGet(Parts<Vec<Bytes>>),
-    /// Writes, region by region.
+    /// A batch of writes, sent region by region.
     BatchPut(Parts<Vec<(Bytes, Bytes)>>),
-    /// A range, removed region by region.
+    /// A range deletion, sent region by region.
     Remove(Removal),
 }
 
-/// One call: who made it, and when.
+/// The client, number and time span of one call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) client: usize,
@@ -75,7 +75,8 @@ impl Task {
         }
     }
 
-    /// Where the next call goes; `None`: all is done. One call is done when it is answered.
+    /// Returns the position in the key space that the next call addresses, or `None` if the task is
+    /// complete. A single-call task always has a position, and ends with its response instead.
     pub(super) fn point(&self) -> Option<Point> {
         match self {
             Task::One { key, .. } => Some(Point::At(Bytes::from(key.clone()))),
@@ -105,7 +106,7 @@ impl Task {
         matches!(self, Task::Scan(_))
     }
 
-    /// The request of the next attempt.
+    /// Builds the request for the next attempt.
     pub(super) fn asked(&mut self, route: &Route) -> Asked {
         match self {
             Task::One { key, action } => asked(key, action),
@@ -130,7 +131,8 @@ impl Task {
         }
     }
 
-    /// A call was answered: what it shows. Whether there is more to do, the next point tells.
+    /// Processes a response and returns the operations that it confirms. `point` then shows whether
+    /// more calls remain.
     pub(super) fn on_told(
         &mut self,
         told: Told,
@@ -166,7 +168,8 @@ impl Task {
         }
     }
 
-    /// A call has failed: what it leaves behind. A batch of writes goes on with its other parts.
+    /// Returns the operations to record for a failed call, and whether the task continues. Only a
+    /// batch of writes continues, with its remaining parts.
     pub(super) fn on_failed(
         &mut self,
         outcome: &Outcome,
@@ -185,7 +188,8 @@ impl Task {
             Task::Scan(_) | Task::BatchGet(_) => (Vec::new(), GoesOn::No),
             Task::BatchPut(parts) => (span.puts(parts.take(), outcome), GoesOn::Yes),
             Task::Remove(removal) => {
-                // How far the region reaches that was asked last, nobody knows by now.
+                // The end of the last region contacted is unknown, so record the whole remaining
+                // range.
                 let (lower, upper) = removal.rest();
                 let rest = in_range(keys, &(lower.clone(), upper.clone()));
                 let deletions = span.deletions(&rest, outcome);
@@ -195,7 +199,7 @@ impl Task {
     }
 }
 
-/// Whether something goes on after one of its calls has failed.
+/// Whether a task continues after one of its calls has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GoesOn {
     Yes,
@@ -215,7 +219,7 @@ impl Span {
         }
     }
 
-    /// Every key was read: those that came have a value, the others have none (C4).
+    /// Returns a read for each of `keys`. Keys missing from `pairs` were read as absent (C4).
     fn reads(self, keys: &[String], pairs: &[KvPair]) -> Vec<Operation> {
         let stray = pairs.iter().find(|pair| !keys.contains(&text(&pair.key)));
         assert!(
@@ -237,7 +241,7 @@ impl Span {
         keys.iter().map(read).collect()
     }
 
-    /// Reads that failed show nothing.
+    /// Returns the operations of a transaction, omitting failed reads because they prove nothing.
     fn together(self, actions: &[(String, Action)], outcomes: Vec<Outcome>) -> Vec<Operation> {
         let all = actions.iter().zip(outcomes);
         let all =
@@ -311,8 +315,8 @@ fn outcome(told: Told) -> Outcome {
     }
 }
 
-/// What a page has shown of the range that a region was asked for: up to where the rest of the
-/// scan begins, or all.
+/// Returns the part of the requested range that a page covered. It extends to the start of the
+/// remaining scan, or over the whole request.
 fn visited(asked: kvrpcpb::RawScanRequest, rest: (&Bytes, &Bytes)) -> (Bytes, Bytes) {
     let kvrpcpb::RawScanRequest {
         start_key,
@@ -329,7 +333,7 @@ fn visited(asked: kvrpcpb::RawScanRequest, rest: (&Bytes, &Bytes)) -> (Bytes, By
     }
 }
 
-/// The keys from the first bound on and below the second; an empty one is no bound.
+/// Returns the keys in the half-open `range`. An empty bound means unbounded.
 fn in_range(keys: &[String], range: &(Bytes, Bytes)) -> Vec<String> {
     let (lower, upper) = range;
     let inside = |key: &&String| {

@@ -1,4 +1,4 @@
-//! Operations on keys of any regions as one transaction, as Redis's `EXEC` sends them.
+//! Sends operations on keys in any regions as one transaction, as Redis's `EXEC` does.
 
 use bytes::Bytes;
 use tinykv_checker::{Action, Outcome};
@@ -43,7 +43,7 @@ pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
 }
 
 pub(super) fn outcomes(actions: &[(String, Action)], answer: &Bytes) -> Vec<Outcome> {
-    // The store has not heard the cluster version yet.
+    // The store has not learned the cluster version yet.
     if answer.is_empty() {
         return vec![Outcome::DefinitelyNot; actions.len()];
     }

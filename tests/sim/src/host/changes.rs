@@ -1,4 +1,4 @@
-//! What the shard says about its regions, leaders and leases, held against the invariants.
+//! Checks the shard's changes to regions, leaders and leases against the invariants.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use super::super::event::Context;
 use super::super::invariants::{Asked, Leading, Progress};
 use super::{Host, HostError, Running};
 
-/// An entry that was applied.
+/// An applied log entry.
 pub(super) struct Applied {
     group: GroupId,
     entry: EntryId,
-    /// The region until then, if it was led from here.
+    /// The region's state before the entry, if this store was its leader.
     before: Option<Arc<RegionState>>,
 }
 
@@ -97,7 +97,8 @@ impl<S: StateMachine> Host<S> {
         let was_joint = before.as_ref().is_some_and(|it| it.region.is_joint());
         let leads = running.leads.contains_key(&region.id);
         if leads && self.computer.fails_in_joint && region.is_joint() != was_joint {
-            // M11: around the entering and the leaving the leader may fail at any point.
+            // M11: the leader may fail at any point while entering or leaving a joint
+            // configuration.
             context.report.fault("crash_in_joint");
             let ios = context.random.between(1, 12);
             self.computer
@@ -117,7 +118,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// Sources that die of what came of their merge.
+    /// Counts merge sources that are destroyed because a snapshot has overtaken their merge.
     pub(super) fn note_local(&self, context: &mut Context, message: &LocalMessage) {
         if let LocalBody::DestroySource { recorded: Some(_) } = message.body {
             context.report.probe("source_overtaken_by_a_snapshot");
@@ -181,7 +182,7 @@ impl<S: StateMachine> Host<S> {
         invariants.on_election(group, term, leader, configuration, term_at)
     }
 
-    /// R10, for leave to read that was asked for.
+    /// Checks a granted read index against the state at the time of its request (R10).
     pub(super) fn check_read(
         &self,
         context: &Context,
@@ -206,14 +207,15 @@ impl<S: StateMachine> Host<S> {
         read.map_err(HostError::Violation)
     }
 
-    /// The region as published now, if it is led from here.
+    /// Returns the region's published state, if this store is its leader.
     fn region_led(&self, group: GroupId) -> Option<&Arc<RegionState>> {
         let running = self.running.as_ref()?;
         let leads = running.leads.contains_key(&group);
         leads.then(|| running.regions.get(&group)).flatten()
     }
 
-    /// What a leader has applied, each with its region before that is published.
+    /// Returns the applied entries, each with its region's state before the resulting changes are
+    /// published. The state is present only on the leader.
     pub(super) fn applied_as_leader(&self, observed: &[Observed]) -> Vec<Applied> {
         let applied = |observed: &Observed| Applied {
             group: observed.group,
@@ -223,7 +225,7 @@ impl<S: StateMachine> Host<S> {
         observed.iter().map(applied).collect()
     }
 
-    /// R6, for what a leader acknowledges.
+    /// Checks that the entries that a leader acknowledges are durable on a majority (R6).
     pub(super) fn check_acknowledged(
         &self,
         context: &Context,
@@ -275,7 +277,7 @@ impl<S: StateMachine> Host<S> {
         };
         let invariants = &mut context.invariants;
         let before = invariants.on_progress(self.id, group, replica.peer().id, now)?;
-        // What else it learnt as a follower, or under another membership, says nothing.
+        // Check only commits that the peer counted itself, as leader of an unchanged membership.
         let counted = before.is_some_and(|before| {
             let same =
                 (before.term, before.leads, before.conf_ver) == (now.term, now.leads, now.conf_ver);
@@ -291,7 +293,7 @@ impl<S: StateMachine> Host<S> {
     }
 }
 
-/// Why a region has a higher version.
+/// Returns the name of the probe for the change that increased a region's version.
 fn what_changed(before: &RegionState, after: &RegionState) -> &'static str {
     let is_frozen = |state: &RegionState| state.merges.freeze().is_some();
     if is_frozen(after) && !is_frozen(before) {

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tinykv_env::Prng;
 
-/// When the wall clocks of a run begin: some day in 2026, in milliseconds since the Unix epoch.
+/// The initial wall clock time of a run, a date in 2026, in milliseconds since the Unix epoch.
 const WALL_ORIGIN_MS: u64 = 1_780_000_000_000;
 
-/// A monotonic clock that runs a little fast or slow, from an origin of its own, and a wall clock
-/// that shows whatever somebody has set it to.
+/// A machine's two clocks. The monotonic clock has its own origin and runs slightly fast or slow.
+/// The wall clock has an arbitrary offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// Parts in a thousand: 1000 is true time.
+    /// The monotonic clock's rate in thousandths; 1000 is true time.
     rate: u32,
     origin: Duration,
-    /// How far the wall clock is off, in milliseconds.
+    /// The wall clock's offset from true time, in milliseconds.
     wall_offset_ms: i64,
 }
 
@@ -27,33 +27,33 @@ impl Clock {
         }
     }
 
-    /// Without drift.
+    /// Removes the clock's drift.
     pub(crate) fn steady(&mut self) {
         self.rate = 1_000;
     }
 
-    /// The machine's own monotonic clock at an instant of true time.
+    /// Returns the monotonic clock's reading at the true time `now`.
     pub(crate) fn local(&self, now: Duration) -> Duration {
         self.origin + now * self.rate / 1000
     }
 
-    /// How long a stretch of the machine's own time takes in true time.
+    /// Converts a duration on the machine's clock to true time.
     pub(crate) fn true_time(&self, local: Duration) -> Duration {
         local * 1000 / self.rate
     }
 
-    /// The true time at which the machine's own clock will show `local`.
+    /// Returns the true time at which the monotonic clock reads `local`.
     pub(crate) fn true_instant(&self, local: Duration) -> Duration {
         self.true_time(local.saturating_sub(self.origin))
     }
 
-    /// What the wall clock shows, in milliseconds since the Unix epoch.
+    /// Returns the wall clock's reading, in milliseconds since the Unix epoch.
     pub(crate) fn wall_ms(&self, now: Duration) -> u64 {
         let true_ms = WALL_ORIGIN_MS + now.as_millis() as u64;
         true_ms.saturating_add_signed(self.wall_offset_ms)
     }
 
-    /// Somebody sets the wall clock: from now on it is off by so much.
+    /// Sets the wall clock's offset from true time.
     pub(crate) fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
     }

@@ -1,4 +1,4 @@
-//! The computer under a process: its disk, its clocks, and what goes wrong with them.
+//! The simulated hardware under a process: its disk, its clocks and their faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,39 +7,39 @@ use tinykv_env::{CrashMode, Env, SimEnv};
 
 use super::{Clock, Hurt, without_faults};
 
-/// Where the engine keeps its log.
+/// The directory of the engine's log.
 const LOG: &str = "data/wal";
 
-/// What stays when the process ends.
+/// The machine state that survives the end of a process.
 pub(crate) struct Computer {
     pub(crate) env: SimEnv,
     pub(crate) clock: Clock,
-    /// Until when the process does nothing.
+    /// The time until which the process is paused.
     pub(crate) paused_until: Duration,
-    /// How long a sync of the log takes.
+    /// The duration of a log sync.
     pub(crate) sync_time: Duration,
-    /// One notice in so many that the log is durable comes late; 0: none.
+    /// One in this many notifications of a completed log sync is delayed; 0 disables the delay.
     pub(super) late_notice_one_in: u64,
-    /// What the disk will hold when the armed crash point is reached.
+    /// Determines which data the disk keeps when the armed crash point is reached.
     pub(crate) crash_mode: CrashMode,
-    /// A leader that enters or leaves a joint configuration may fail right then (M11).
+    /// Whether a leader may crash just as it enters or leaves a joint configuration (M11).
     pub(super) fails_in_joint: bool,
-    /// A process that starts, buries a peer or installs a snapshot may fail right then.
+    /// Whether the process may crash while it starts, destroys a peer or installs a snapshot.
     pub(super) fails_in_jobs: bool,
-    /// The number of the sync that is to fail.
+    /// The sequence number of the sync that will fail.
     pub(super) failing_sync: Option<u64>,
-    /// What was acknowledged here may be lost: the next start has to find out by itself.
+    /// The disk fault that may have lost acknowledged data. The next start must detect it unaided.
     pub(crate) hurt: Option<Hurt>,
 }
 
 impl Computer {
-    /// Arms a crash in the middle of an I/O some way ahead.
+    /// Arms a crash in the middle of the I/O that is `ios` operations ahead.
     pub(crate) fn crash_at_io(&mut self, ios: u64, mode: CrashMode) {
         self.crash_mode = mode;
         self.env.crash_at(self.env.io_count() + ios);
     }
 
-    /// No more pauses, no armed crash, a good disk, a wall clock that is right.
+    /// Clears pauses, armed crashes, disk faults and the wall clock's offset.
     pub(crate) fn mend(&mut self) {
         self.paused_until = Duration::ZERO;
         self.sync_time = Duration::from_millis(1);
@@ -55,7 +55,7 @@ impl Computer {
         self.clock.set_wall_offset(0);
     }
 
-    /// From now on only so many bytes more fit on the disk.
+    /// Limits the disk's free space to `slack` bytes.
     pub(crate) fn fill_disk(&mut self, slack: u64) {
         const LARGE: u64 = 1 << 60;
         let available = without_faults(&self.env, || {
@@ -65,19 +65,19 @@ impl Computer {
         self.env.set_capacity(Some(LARGE - available + slack));
     }
 
-    /// One of the next syncs of acknowledged data will fail.
+    /// Arms a failure in one of the next syncs of acknowledged data.
     pub(crate) fn fail_sync(&mut self, syncs: u64) {
         let number = self.env.sync_count() + syncs;
         self.failing_sync = Some(number);
         self.env.break_promise_from(number);
     }
 
-    /// Whether a sync has failed in this life.
+    /// Returns whether a sync has failed since the process started.
     pub(crate) fn sync_has_failed(&self) -> bool {
         self.failing_sync.is_some() && self.env.has_broken_promise()
     }
 
-    /// The file of a segment, and the length of its first frame.
+    /// Returns the path of a segment's file and the length of its first frame.
     pub(super) fn file_of(&self, segment: u64) -> Option<(String, u64)> {
         let files = self.env.list_dir(Path::new(LOG)).ok()?;
         files.into_iter().find_map(|entry| {

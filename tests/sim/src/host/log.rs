@@ -1,4 +1,4 @@
-//! The thread of the log and those of the tree.
+//! Simulates the log's writer thread and the LSM tree's background threads.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use tinykv_wal::{Batch, WalError};
 use super::super::event::Context;
 use super::{Host, HostError, Work};
 
-/// How long the log waits before it looks for space again.
+/// Delay before the log retries after running out of space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Jobs on the tree in one round of maintenance.
+/// Maximum number of flushes and compactions in one round of maintenance.
 const JOBS_MAX: u32 = 4;
 
 impl<S: StateMachine> Host<S> {
-    /// The log's thread writes what waits and begins to sync it.
+    /// Writes the queued batches to the log and starts syncing them.
     pub(super) fn start_sync(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -63,8 +63,8 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// The log tries again to write what found no space. What frees space may stand behind what
-    /// waits for it: cuts of logs are written ahead of their turn.
+    /// Retries log writes that failed for lack of space. Truncations are written out of order,
+    /// because they free space and may be queued behind the writes that need it.
     pub(super) fn retry_log(&mut self, context: &mut Context) -> Result<(), HostError> {
         self.maintain(context)?;
         let Some(running) = &mut self.running else {
@@ -92,7 +92,8 @@ impl<S: StateMachine> Host<S> {
         self.start_sync(context)
     }
 
-    /// The sync came back: promises leave, the shard hears of it, the next sync begins.
+    /// Completes a sync: sends the messages that waited for it, notifies the shard and starts the
+    /// next sync.
     pub(super) fn on_synced(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -100,7 +101,7 @@ impl<S: StateMachine> Host<S> {
         match running.wal.sync() {
             Ok(_) => running.log_is_stuck = false,
             Err(error) if !self.computer.env.is_stopped() && error.is_passing() => {
-                // Nothing is lost: the log keeps it all, and the next sync covers it again.
+                // No data is lost: the log retains it, and the next sync covers it again.
                 context.report.probe("log_synced_again");
                 running.log_is_stuck = true;
                 context.after(RETRY_INTERVAL, self.id, self.life, Work::Synced);
@@ -128,8 +129,9 @@ impl<S: StateMachine> Host<S> {
         self.start_sync(context)
     }
 
-    /// The promises have left; the shard hears of it when its thread gets a turn, and answers to
-    /// them may be there first. Notices come in order.
+    /// Notifies the shard of a completed sync, possibly after a delay. The messages that waited for
+    /// the sync are already sent, so their responses may reach the shard first. Notifications
+    /// arrive in order.
     fn notice(&mut self, context: &mut Context, token: PersistToken) {
         let is_late = context.random.chance(self.computer.late_notice_one_in);
         let now = context.now();
@@ -150,7 +152,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Background threads: the log is maintained, the tree flushes and compacts.
+    /// Runs the background work: log maintenance, flushes and compactions.
     pub(super) fn maintenance(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -180,7 +182,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// Flushes and compacts, if the tree says that there may be something to do.
+    /// Runs flushes and compactions, if the tree may have work pending.
     fn work_on_tree(&mut self, context: &mut Context) -> Result<(), HostError> {
         for _ in 0..JOBS_MAX {
             let Some(running) = &mut self.running else {
@@ -201,7 +203,7 @@ impl<S: StateMachine> Host<S> {
             });
             match job.run() {
                 Ok(_) => {}
-                // Tried again at the next maintenance.
+                // The next round of maintenance retries the job.
                 Err(error) => match self.engine_failure(&error) {
                     Some(failure) => return Err(failure),
                     None => {
@@ -214,12 +216,13 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// The log is recycled; one that is too long has the engine flush.
+    /// Recycles log segments, and makes the engine flush if the log is too long.
     fn maintain(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        // The log belongs to its thread: not while that syncs, but then right afterwards.
+        // The writer thread owns the log, so maintenance waits until the sync in progress
+        // completes.
         running.is_maintenance_due = running.wal_syncing.is_some();
         if running.is_maintenance_due {
             return Ok(());
@@ -239,7 +242,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// What the log has just made durable, for the invariants.
+    /// Records a batch that the log has just made durable, and checks the invariants.
     fn note_durable(&self, context: &mut Context, batch: &Batch) -> Result<(), HostError> {
         let Some(running) = &self.running else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What reaches a process and its computer from outside.
+//! Handles the messages and faults that reach a host from outside.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use super::super::event::Context;
 use super::super::process::AnyHost;
 use super::{Computer, Host, HostError, Hurt, without_faults};
 
-/// So much of the newest segment is durable before an older one is damaged: frames in there tell
-/// that the older one was durable.
+/// Minimum durable size of the newest segment before an older one may be damaged. Its frames prove
+/// that the older segment was durable.
 const PROOF_BYTES: u64 = 12 << 10;
 
 impl<S: StateMachine> AnyHost for Host<S> {
@@ -155,7 +155,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
         let Some((path, len)) = file else {
             return false;
         };
-        // In the first frame: it is one of the log for certain.
+        // Damage the first frame, which is certain to be part of the log.
         let offset = place % len;
         let flipped = self
             .computer

@@ -1,4 +1,4 @@
-//! A process starts on what its disk holds, as `store/node` does it.
+//! Recovers a process from its disk, as `store/node` does.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,11 +20,11 @@ use super::super::event::Context;
 use super::super::invariants::Found;
 use super::{Host, Hurt, Running, with_reader};
 
-/// Log entries handed to a replica when it starts.
+/// Maximum size of the log tail passed to a replica at startup.
 const TAIL_BYTES_MAX: usize = 256 << 10;
 
 impl<S: StateMachine> Host<S> {
-    /// The effects of recovery are still to be carried out.
+    /// Opens the engine and recovers the shard. The caller must execute the returned effects.
     pub(super) fn recover(
         &mut self,
         context: &mut Context,
@@ -49,7 +49,7 @@ impl<S: StateMachine> Host<S> {
         let is_new = groups.is_empty() && tombstones.is_empty();
         self.check_damage(&groups, &damaged);
         if self.computer.hurt == Some(Hurt::FailedSync) {
-            // As the process does it when it finds its mark.
+            // A real process does the same when it finds the failed-sync marker.
             let hit: Vec<GroupId> = groups.keys().copied().collect();
             writer.mark_damaged(&hit)?;
             for found in groups.values_mut() {
@@ -72,7 +72,7 @@ impl<S: StateMachine> Host<S> {
                 recovered.log.last.index,
             );
             if first <= last {
-                // What cannot be read now is read when it is needed.
+                // If this read fails, the entries are fetched later on demand.
                 recovered.tail = log
                     .entries(group, first, last, TAIL_BYTES_MAX)
                     .unwrap_or_default();
@@ -129,7 +129,7 @@ impl<S: StateMachine> Host<S> {
         Ok(effects)
     }
 
-    /// What is damaged is seen, and nothing else is called so.
+    /// Asserts that recovery detects real damage and reports no false damage.
     fn check_damage(&self, groups: &BTreeMap<GroupId, GroupRecovery>, damaged: &[Damage]) {
         match self.computer.hurt {
             Some(Hurt::DamagedLog) => assert!(
@@ -144,7 +144,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Nothing that was durable is gone (D3, R5).
+    /// Checks that recovery lost no durable data (D3, R5).
     fn check_recovered(
         &self,
         context: &mut Context,
@@ -167,7 +167,7 @@ impl<S: StateMachine> Host<S> {
         checked.unwrap_or_else(|violation| panic!("{violation}"));
     }
 
-    /// Does an installation again that a crash interrupted.
+    /// Repeats a snapshot installation that a crash interrupted.
     fn finish_install(
         &self,
         engine: &Engine,

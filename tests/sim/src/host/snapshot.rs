@@ -1,4 +1,4 @@
-//! Snapshots are taken, sent, kept and installed; dead peers lose their data.
+//! Takes, sends, stores and installs snapshots, and deletes the data of removed peers.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use super::work::SPACE_WAIT;
 use super::{Host, HostError, Job, Work};
 
 const SNAPSHOTS: &str = "snapshots";
-/// The tables of a snapshot, below the state of its region and above it.
+/// The names of a snapshot's two tables, for the keys below and above the region's state key.
 const DATA: [&str; 2] = ["low", "high"];
 
 impl<S: StateMachine> Host<S> {
@@ -38,7 +38,7 @@ impl<S: StateMachine> Host<S> {
         for range in &send.ranges {
             match read_pairs(&snapshot, range) {
                 Ok(pairs) => data.extend(pairs),
-                // The sender gives up, and the leader sends another one.
+                // This transfer fails, and the leader sends another snapshot.
                 Err(LsmError::Io { source }) if is_shortage(&source) => is_read = false,
                 Err(error) => return Err(self.failure(&error)),
             }
@@ -62,7 +62,7 @@ impl<S: StateMachine> Host<S> {
         let dir = Path::new(SNAPSHOTS);
         env.create_dir_all(dir)?;
         env.sync_dir(Path::new(""))?;
-        // The state of the region stands between its data.
+        // The region's state key sorts in the middle of its data.
         let middle = pairs.partition_point(|(key, _)| *key < S::state_key(GroupId(0)));
         for (table, pairs) in DATA.into_iter().zip([&pairs[..middle], &pairs[middle..]]) {
             let path = snapshot_path(handle, table);
@@ -78,7 +78,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// A job of the pool: some time after the shard asked for it.
+    /// Installs a snapshot. Runs as a pool job, some time after the shard requested it.
     pub(super) fn install(
         &mut self,
         context: &mut Context,
@@ -120,7 +120,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// What installing a received snapshot changes in the tree, from the log's record of it.
+    /// Builds the ingest that installs a received snapshot, from its record in the log.
     pub(super) fn ingest(
         &self,
         group: GroupId,
@@ -161,7 +161,7 @@ impl<S: StateMachine> Host<S> {
         })
     }
 
-    /// A job of the pool, like [`Host::install`].
+    /// Deletes a removed peer's data. Runs as a pool job, like [`Host::install`].
     pub(super) fn destroy(
         &mut self,
         context: &mut Context,

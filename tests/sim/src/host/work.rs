@@ -1,4 +1,4 @@
-//! What the shard's thread does: it runs, and its effects are carried out in their order.
+//! Simulates the shard's thread, which runs the shard and executes its effects in order.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ use super::{
     with_reader,
 };
 
-/// How long a job of the pool waits for what the machine lacks.
+/// Delay before a pool job retries after a resource shortage.
 pub(super) const SPACE_WAIT: Duration = Duration::from_millis(200);
-/// One read of the log in so many finds the system short of memory.
+/// One in this many log reads fails for lack of memory.
 const READ_REFUSED_ONE_IN: u64 = 50;
 
 impl<S: StateMachine> Host<S> {
-    /// Puts an event in the inbox; a run will take it.
+    /// Adds an event to the inbox and schedules a shard run.
     pub(crate) fn post(&mut self, context: &mut Context, event: Event) {
         let Some(running) = &mut self.running else {
             return;
@@ -44,7 +44,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Messages leave, if it is known where to.
+    /// Sends messages, dropping those whose destination is unknown.
     pub(super) fn send(
         &self,
         context: &mut Context,
@@ -78,7 +78,8 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Work of any process; what is a store's or a placement member's alone is theirs to do.
+    /// Performs the work common to all processes. Stores and placement members handle their
+    /// specific work themselves.
     pub(crate) fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
         match work {
             Work::Run => self.run(context)?,
@@ -105,7 +106,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// The shard takes all there is.
+    /// Runs the shard on all events in the inbox.
     fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
         let now = self.local(context);
         let Some(running) = &mut self.running else {
@@ -174,7 +175,7 @@ impl<S: StateMachine> Host<S> {
                 running.directory.void_lease(group);
                 context.invariants.on_lease_void(self.id, group);
             }
-            // There is one shard.
+            // The simulator has only one shard per process.
             Effect::Route(_) | Effect::CountDropped(_) => {}
             Effect::Send(messages) => self.send(context, &messages)?,
             Effect::Write(batch) => {
@@ -209,7 +210,7 @@ impl<S: StateMachine> Host<S> {
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
             Effect::FetchValues(fetch) => self.fetch_values(context, fetch),
             Effect::Prefetch(keys) => prefetch(running, &keys),
-            // Nobody asks for checksums here; files of snapshots stay.
+            // The simulator never requests checksums, and keeps snapshot files.
             Effect::Check(_) | Effect::Discard(_) => {}
             Effect::SendSnapshot(send) => self.send_snapshot(context, *send)?,
             Effect::Install(install) => self.job(context, Job::Install(Box::new(install))),
@@ -230,7 +231,7 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// D6: who takes no part any more has a reason to.
+    /// Checks that a peer that reports itself as damaged has a reason to (D6).
     fn check_damaged(
         &self,
         context: &mut Context,
@@ -238,11 +239,11 @@ impl<S: StateMachine> Host<S> {
         peer: PeerId,
         error: &ReadError,
     ) -> Result<(), HostError> {
-        // A machine that has stopped reads nothing any more, and nobody hears what it concludes.
+        // All reads fail on a crashed machine, so this report means nothing.
         if self.computer.env.is_stopped() {
             return Err(HostError::Crashed);
         }
-        // Nothing is known of it, and the log may have lost it.
+        // A peer without a durable record may have been lost with the damaged log.
         let is_kept = context.invariants.durable.is_kept(self.id, group, peer);
         let called = self.config.log_was_damaged && !is_kept;
         let known = called || context.invariants.durable.is_damaged(group, peer);
@@ -264,10 +265,10 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// The pool does it when it gets to it.
+    /// Schedules a pool job after a random delay.
     fn job(&mut self, context: &mut Context, job: Job) {
         if self.computer.fails_in_jobs && context.random.chance(2) {
-            // Whatever is under way then: its promise is durable, or about to be.
+            // Crash during one of the next I/Os, when the job's record is durable or about to be.
             context.report.fault("crash_in_job");
             let ios = context.random.between(1, 20);
             self.computer
@@ -281,7 +282,8 @@ impl<S: StateMachine> Host<S> {
         context.after(wait, self.id, self.life, Work::Job(job));
     }
 
-    /// The tree stays a prefix of what was applied: everything is flushed before a range changes.
+    /// Flushes the memtables before a job changes a range, so that the tree remains a prefix of the
+    /// applied entries.
     fn flush_for(&mut self, context: &mut Context, job: Job) -> Result<(), HostError> {
         if !self.engine(|running| Ok(running.engine.lsm().flush()?))? {
             context.after(SPACE_WAIT, self.id, self.life, Work::Job(job));
@@ -304,7 +306,8 @@ impl<S: StateMachine> Host<S> {
             tinykv_wal::ReadError::Io(error) => is_shortage(error),
             _ => false,
         };
-        // Reads of the log are rare, and so are refusals: they would hardly ever meet.
+        // Inject extra failures, because log reads and system call faults are both too rare to
+        // coincide.
         if context.random.chance(READ_REFUSED_ONE_IN) || read.as_ref().is_err_and(lacks) {
             context.report.probe("log_read_again");
             let again = Work::FetchEntries(request);
@@ -312,7 +315,7 @@ impl<S: StateMachine> Host<S> {
             return;
         }
         let entries = match read {
-            // Cut meanwhile: the asker sends a snapshot instead.
+            // The log was truncated in the meantime, so the leader sends a snapshot instead.
             Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
             other => other.map_err(|error| ReadError(error.to_string())),
         };
@@ -345,7 +348,8 @@ impl<S: StateMachine> Host<S> {
         context.after(FETCH_DELAY, self.id, self.life, Work::Post(Box::new(event)));
     }
 
-    /// Whether it was done; if not, for want of space, it may be tried again.
+    /// Runs an engine operation. Returns `false` if it failed for lack of space or another
+    /// transient reason and may be retried.
     pub(super) fn engine(
         &mut self,
         work: impl FnOnce(&mut Running<S>) -> Result<(), EngineError>,
@@ -360,7 +364,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// What the tree holds of a region, for the comparison at the end.
+    /// Returns a region's data in the tree, for the final comparison of replicas.
     pub(crate) fn content(&self, group: GroupId) -> Option<Content> {
         let running = self.running.as_ref()?;
         let state = running.regions.get(&group)?;
@@ -378,7 +382,7 @@ impl<S: StateMachine> Host<S> {
     }
 }
 
-/// Who waits for what is not to be proposed any more, because its deadline has passed.
+/// Returns the waiter of a proposal whose deadline has passed.
 fn late(event: &Event, now: Duration) -> Option<WaiterId> {
     match event {
         Event::Propose(proposal) if proposal.deadline <= now => Some(proposal.waiter),
@@ -386,7 +390,7 @@ fn late(event: &Event, now: Duration) -> Option<WaiterId> {
     }
 }
 
-/// K4: what came too late is refused at once.
+/// Checks that expired proposals were rejected immediately (K4).
 fn check_refused<R>(
     late: &[WaiterId],
     replies: &[(WaiterId, Outcome<R>)],
@@ -407,7 +411,7 @@ fn check_refused<R>(
 
 fn prefetch<S: StateMachine>(running: &Running<S>, keys: &[Bytes]) {
     for key in keys {
-        // A hint: an error will be met, and reported, by the read it is for.
+        // Prefetching is only a hint. The actual read reports any error.
         let _ = running.engine.lsm().snapshot().get(key);
     }
 }

@@ -1,8 +1,8 @@
-//! What is durable where, and what was promised on the strength of it.
+//! Tracks the durable state of each store, and checks the messages that depend on it.
 //!
-//! The logs of all stores are followed from outside: whatever a sync has covered is noted here, so
-//! that a promise can be held against it at the moment it leaves, and a restart against what was
-//! durable before.
+//! The checker observes all logs from outside and records everything that a sync has covered. It
+//! compares each vote and acknowledgement with this record when the message is sent, and each
+//! recovered state with the state that was durable before the restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,48 +16,49 @@ use tinykv_replica::{
 };
 use tinykv_wal::{Batch, Record, RecoveredGroup};
 
-/// All logs, as their syncs made them.
+/// The synced contents of all stores' logs.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     kept: BTreeMap<(StoreId, GroupId), Kept>,
-    /// R6: where nothing of a group is needed any more, because another has absorbed it there. A leader
-    /// elsewhere that lags acknowledges after that.
+    /// R6: the stores on which a group has been merged into another, so that its log is not needed
+    /// there. A lagging leader on another store may still acknowledge entries afterwards.
     merged: BTreeSet<(StoreId, GroupId)>,
-    /// D5: the last entry, by term and index, that a store's log of a group has had in this life,
-    /// durable or not.
+    /// D5: the highest entry, by term and index, in each store's log of a group since the last
+    /// start, whether durable or not.
     written: BTreeMap<(StoreId, GroupId), EntryId>,
-    /// R2: what an entry holds and the term of the one before it, wherever it is durable.
+    /// R2: the payload hash of each entry that is durable on any store, and the term of the
+    /// preceding entry.
     entries: BTreeMap<(GroupId, LogIndex, Term), (u64, Option<Term>)>,
-    /// R5: whom a peer has voted for in a term.
+    /// R5: the candidate that each peer voted for in each term.
     votes: BTreeMap<(GroupId, PeerId, Term), PeerId>,
-    /// D6: peers whose log broke its word.
+    /// D6: peers whose log may have lost acknowledged data.
     damaged: BTreeSet<(GroupId, PeerId)>,
 }
 
-/// What a store's log holds of a group, durably.
+/// The durable state of one group in a store's log.
 #[derive(Clone, Copy, Debug, Default)]
 struct Kept {
-    /// Whose log it is.
+    /// The peer that owns the log.
     peer: PeerId,
     hard_state: HardState,
     last: EntryId,
-    /// What the tree holds of it, durably.
+    /// The applied index that is durable in the tree.
     flushed: LogIndex,
 }
 
-/// What a restart finds in the log of a store.
+/// The contents of a store's log after a restart.
 #[derive(Debug)]
 pub(crate) struct Found<'a> {
-    /// Whoever lives.
+    /// The groups with a live peer.
     pub(crate) groups: BTreeMap<GroupId, &'a RecoveredGroup>,
-    /// Whose tombstone is there.
+    /// The groups with a tombstone.
     pub(crate) dead: BTreeSet<GroupId>,
-    /// The disk broke its word: something durable cannot be read.
+    /// Whether disk damage has made durable data unreadable.
     pub(crate) is_damaged: bool,
 }
 
 impl Durable {
-    /// These records are being written: a sync may cover them, or a crash cut them off.
+    /// Records a batch that is being written. A sync may later cover it, or a crash may discard it.
     pub(crate) fn on_written(&mut self, store: StoreId, batch: &Batch) {
         for record in &batch.records {
             let last = match record {
@@ -74,7 +75,7 @@ impl Durable {
         }
     }
 
-    /// A sync has covered these records; `last` tells the last entry of a group's log.
+    /// Records a batch that a sync has covered. `last` returns the last entry of a group's log.
     pub(crate) fn on_durable(
         &mut self,
         store: StoreId,
@@ -112,7 +113,8 @@ impl Durable {
                 }
                 Record::Truncated { upto, .. } | Record::Installing { snapshot: upto, .. } => {
                     if let Some(kept) = self.kept.get_mut(&(store, group)) {
-                        // Where the log had another entry, all of it is gone.
+                        // If the log had a different entry at this index, the whole log was
+                        // discarded.
                         let is_beyond = upto.index >= kept.last.index;
                         let rest = last(group).filter(|_| !is_beyond);
                         kept.last = match is_beyond {
@@ -127,7 +129,7 @@ impl Durable {
         Ok(())
     }
 
-    /// A store's log holds a peer from now on.
+    /// Records that a store's log holds a new peer.
     fn on_birth(
         &mut self,
         store: StoreId,
@@ -148,7 +150,7 @@ impl Durable {
         Ok(())
     }
 
-    /// R5: term and vote of a peer never go back, over restarts.
+    /// Checks that a peer's term and vote never regress, even across restarts (R5).
     fn on_hard_state(
         &mut self,
         store: StoreId,
@@ -168,7 +170,7 @@ impl Durable {
         }
     }
 
-    /// R2: an index and a term name one entry, with one entry before it.
+    /// Checks that an index and a term identify one entry with one predecessor (R2).
     fn on_entries(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), String> {
         let mut previous = None;
         for entry in entries {
@@ -189,14 +191,16 @@ impl Durable {
         Ok(())
     }
 
-    /// The tree has made this much durable.
+    /// Records that the tree has flushed a group's entries up to `flushed`.
     pub(crate) fn on_flushed(&mut self, store: StoreId, group: GroupId, flushed: LogIndex) {
         if let Some(kept) = self.kept.get_mut(&(store, group)) {
             kept.flushed = kept.flushed.max(flushed);
         }
     }
 
-    /// D1, D6, R5: what leaves is true already. What a region begins with is no entry of its log.
+    /// Checks that an outgoing vote or acknowledgement is already durable and comes from an
+    /// undamaged peer (D1, D6, R5). A region's initial state is exempt, because it is not a log
+    /// entry.
     pub(super) fn on_send(&mut self, message: &PeerMessage) -> Result<(), String> {
         let PeerBody::Raft(raft) = &message.body else {
             return Ok(());
@@ -238,7 +242,8 @@ impl Durable {
         }
     }
 
-    /// R5: one vote in a term, over restarts. D1: durable before anybody hears of it.
+    /// Checks that a peer votes once per term, even across restarts (R5), and that the vote is
+    /// durable before it is sent (D1).
     fn on_vote(
         &mut self,
         group: GroupId,
@@ -268,7 +273,8 @@ impl Durable {
         }
     }
 
-    /// R8: a leader was elected by a majority of voters of the configuration in force.
+    /// Checks that a leader was elected by a majority of the voters in the current configuration
+    /// (R8).
     pub(super) fn check_election(
         &self,
         group: GroupId,
@@ -293,8 +299,9 @@ impl Durable {
         }
     }
 
-    /// R6: what is acknowledged is durable on a majority of one of these regions: as it was before
-    /// the run that acknowledged it, or after it.
+    /// Checks that an acknowledged entry is durable on a majority (R6). `regions` holds the region
+    /// before and after the shard run that acknowledged the entry, and a majority of either
+    /// suffices.
     pub(super) fn check_acknowledged(
         &self,
         entry: EntryId,
@@ -325,9 +332,9 @@ impl Durable {
         is_majority(is_incoming) && is_majority(is_outgoing)
     }
 
-    /// D3, R5: a restart finds all that was durable, unless the disk broke its word. Where that
-    /// took the only record of a peer, nobody there knows of it any more, and it is damaged like
-    /// the others (D6).
+    /// Checks that a restart recovers all durable state, unless the disk is damaged (D3, R5). If
+    /// the damage destroyed a peer's only record, the store does not know the peer, which counts as
+    /// damaged like the others (D6).
     pub(crate) fn on_recovered(
         &mut self,
         store: StoreId,
@@ -361,7 +368,7 @@ impl Durable {
                     "R5: store {store} recovers {hard_state:?} of group {group} after {kept:?}"
                 ));
             }
-            // A later term may have replaced the end of the log without a sync being noted.
+            // A later term may have replaced the log's tail without a recorded sync.
             let is_whole = log.last.index >= kept.last.index || log.last.term > kept.last.term;
             if !is_whole {
                 return Err(format!(
@@ -390,7 +397,8 @@ impl Durable {
             self.kept.remove(&(store, group));
             self.damaged.insert((group, peer));
         }
-        // A birth may survive a crash without a sync. Recovery has synced it, and the checks hold from now on.
+        // A birth record may survive a crash without a sync. Recovery has synced it, so the checks
+        // apply from here on.
         for (group, log) in found.groups.iter().filter(|(_, log)| !log.damaged) {
             if !self.kept.contains_key(&(store, *group)) {
                 self.on_birth(store, *group, &log.birth, log.hard_state, log.last)?;
@@ -399,13 +407,13 @@ impl Durable {
         Ok(())
     }
 
-    /// A peer knows that acknowledged data of it may be lost.
+    /// Records that a peer has detected a possible loss of acknowledged data.
     pub(crate) fn on_damaged(&mut self, group: GroupId, peer: PeerId) {
         self.damaged.insert((group, peer));
     }
 
-    /// Of an older peer something may be kept although a restart found it dead: that its tombstone is
-    /// durable was not noted before.
+    /// Returns whether the store's durable state belongs to this peer. The state may belong to an
+    /// older, removed peer, if its tombstone survived a crash without a recorded sync.
     pub(crate) fn is_kept(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
         let kept = self.kept.get(&(store, group));
         kept.is_some_and(|kept| kept.peer == peer)
@@ -416,7 +424,8 @@ impl Durable {
     }
 }
 
-/// R12: who tells a successor to campaign has no lease.
+/// Returns whether the message asks a successor to campaign, in which case the sender must hold no
+/// lease (R12).
 pub(super) fn hands_over(message: &PeerMessage) -> bool {
     match &message.body {
         PeerBody::Raft(raft) => matches!(raft.body, MessageBody::TimeoutNow(_)),

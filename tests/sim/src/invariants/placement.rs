@@ -1,4 +1,4 @@
-//! What placement must never do, whoever leads it.
+//! The invariants of placement, which must hold across leader changes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,26 +11,27 @@ use tinykv_proto::pdpb;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{PeerRole, Region, RegionEpoch, StoreId};
 
-/// All that was ever handed out and shown.
+/// A record of the ids, timestamps and regions that placement has served.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    /// Above all ids handed out.
+    /// An id above all allocated ids.
     next_id: u64,
     drawn: Option<(Term, Timestamp)>,
-    /// The last timestamp that was drawn while the leader knew the time, and when by its own clock.
+    /// The last timestamp allocated while the leader knew the time: its term, its physical
+    /// milliseconds, and the leader's monotonic clock reading.
     paced: Option<(Term, u64, Duration)>,
-    /// When timestamps were received, and the largest by then.
+    /// The arrival time of each timestamp response, and the largest timestamp received until then.
     received: Vec<(u64, u64)>,
     leaderships: u64,
-    /// The epoch a region was last shown at.
+    /// The epoch at which each region was last returned to a caller.
     shown: BTreeMap<GroupId, RegionEpoch>,
-    /// The epochs of the routes of each member, in this life of it.
+    /// The epochs of each member's routes since that member started.
     routes: BTreeMap<StoreId, BTreeMap<GroupId, RegionEpoch>>,
 }
 
 impl Placement {
-    /// M9: ids rise in the order in which they are handed out, so none is handed out twice, and a
-    /// younger peer has a higher id than an older one (which M7 rests on).
+    /// Checks that ids increase in allocation order (M9). This implies that no id is reused, and
+    /// that a newer peer has a higher id than an older one, which M7 relies on.
     pub(crate) fn on_ids(&mut self, ids: Range<u64>) -> Result<(), String> {
         if ids.start < self.next_id {
             return Err(format!(
@@ -42,8 +43,8 @@ impl Placement {
         Ok(())
     }
 
-    /// M9: timestamps rise over all leaderships. Says whether the leadership is another one than
-    /// that of the last timestamps.
+    /// Checks that timestamps increase, even across leader changes (M9). Returns whether the term
+    /// differs from that of the previous timestamps.
     pub(crate) fn on_drawn(
         &mut self,
         term: Term,
@@ -62,8 +63,9 @@ impl Placement {
         }
     }
 
-    /// C3: while a member leads, its timestamps go at most a twentieth faster than its monotonic clock,
-    /// `now`, whatever the wall clock shows. There is no `now` while it does not know the time.
+    /// Checks that a leader's timestamps advance at most 5 % faster than its monotonic clock,
+    /// `now`, regardless of its wall clock (C3). `now` is `None` while the leader does not know the
+    /// time.
     pub(crate) fn on_pace(
         &mut self,
         term: Term,
@@ -85,8 +87,8 @@ impl Placement {
         }
     }
 
-    /// M9: whoever asks after somebody else was answered gets larger timestamps. Times are those
-    /// of the history.
+    /// Checks that a request sent after another caller received its response gets larger timestamps
+    /// (M9). Times are those of the history.
     pub(crate) fn on_received(
         &mut self,
         asked: u64,
@@ -107,13 +109,13 @@ impl Placement {
         Ok(())
     }
 
-    /// Says whether there was a leadership before.
+    /// Counts a new leadership, and returns whether there was an earlier one.
     pub(crate) fn on_leadership(&mut self) -> bool {
         self.leaderships += 1;
         self.leaderships > 1
     }
 
-    /// M8: what is shown of a region never gets older.
+    /// Checks that the epoch returned for a region never decreases (M8).
     pub(crate) fn on_shown(&mut self, region: &Region) -> Result<(), String> {
         let shown = self.shown.entry(region.id).or_insert(region.epoch);
         if region.epoch.is_behind(*shown) {
@@ -126,12 +128,13 @@ impl Placement {
         Ok(())
     }
 
-    /// A member begins anew: what it had applied and not flushed it will apply again.
+    /// Forgets a restarting member's routes, because it will reapply its unflushed entries.
     pub(super) fn on_restart(&mut self, member: StoreId) {
         self.routes.remove(&member);
     }
 
-    /// M1: no two routes of a member overlap. M8: none of them gets older.
+    /// Checks that a member's routes do not overlap (M1), and that their epochs never decrease
+    /// (M8).
     pub(crate) fn on_routes(&mut self, state: &State, member: StoreId) -> Result<(), String> {
         let routes: Vec<&Region> = state.routes().from(b"").collect();
         if let Some(pair) = routes.windows(2).find(|pair| pair[0].overlaps(pair[1])) {
@@ -151,7 +154,7 @@ impl Placement {
         Ok(())
     }
 
-    /// M10: nobody is ordered away whom the region needs.
+    /// Checks that an order removes no peer that the region needs (M10).
     pub(crate) fn on_order(
         &self,
         state: &State,
@@ -177,7 +180,7 @@ impl Placement {
         let staying = region.peers.iter();
         let staying = staying.filter(|other| !goes(other.id) && other.role == PeerRole::Voter);
         let voters = staying.count() + promoted;
-        // A leader takes part in its own removal only if another voter comes for it.
+        // An order may remove the leader only if it also promotes another voter.
         match voters == 0 || (goes(PeerId(leader)) && promoted == 0) {
             true => Err(format!(
                 "M10: {order:?} would remove the leader or the last voter of {region:?}"

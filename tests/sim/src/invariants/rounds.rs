@@ -1,8 +1,9 @@
-//! What a leader may rest on its voters: the rounds it sent, who echoed them, and what an echo
-//! binds its sender to.
+//! Tracks the heartbeat rounds that each leader sent, the voters that acknowledged them, and the
+//! promises implied by those acknowledgements.
 //!
-//! Everything is seen from outside, when a message leaves: a leader cannot know more than that. So
-//! what it claims, a lease or leave to read, is held against the most that it could know.
+//! Each message is observed from outside when it is sent, so the checker knows at least as much as
+//! the leader. Every lease and read index is checked against this upper bound on the leader's
+//! knowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,39 +16,41 @@ use tinykv_replica::{LeaseCell, PeerBody, PeerMessage, StoreId};
 
 use super::super::host::Clock;
 
-/// What the clocks' figures may be off by: they are rounded.
+/// Tolerance for rounding errors in clock readings.
 const ROUNDING: Duration = Duration::from_micros(1);
 
-/// How much a clock may drift, in percent, by the contract.
+/// Maximum clock drift that the guarantees allow, in percent.
 const DRIFT_PERCENT: u32 = 20;
 
-/// The kind of command that splits a region, in its second byte.
+/// The tag of a split command, stored in its second byte.
 const KIND_SPLIT: u8 = 2;
 
-/// All rounds of all leaders.
+/// The heartbeat rounds of all leaders.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     clocks: BTreeMap<StoreId, Clock>,
     reigns: BTreeMap<GroupId, BTreeMap<Term, Reign>>,
-    /// What lifts promises, by who campaigns with it for which term.
+    /// The transfer tokens that release voters from their promises, by group, candidate and
+    /// campaign term.
     tokens: BTreeMap<(GroupId, PeerId, Term), TransferToken>,
 }
 
-/// What one leader did in its term.
+/// The rounds and lease of one leader in one term.
 #[derive(Debug)]
 struct Reign {
     leader: PeerId,
-    /// In order.
+    /// The rounds sent, in ascending order.
     rounds: Vec<Round>,
-    /// The last round that each peer echoed, and where the peer lives.
+    /// Each peer's store, and the last round that the peer acknowledged.
     echoed: BTreeMap<PeerId, (StoreId, Seq)>,
-    /// The last split it proposed, and how far its lease reached then.
+    /// The index of the last proposed split, and the lease's expiry at that time.
     split: Option<(LogIndex, Duration)>,
-    /// How far its lease reaches on its own clock.
+    /// The lease's expiry on the leader's own clock.
     lease: Duration,
 }
 
-/// When a round was first sent, in true time, and for how long an echo of it binds.
+/// A heartbeat round: the true time at which it was first sent, and how long an acknowledgement
+/// prevents its sender from voting.
 #[derive(Clone, Copy, Debug)]
 struct Round {
     seq: Seq,
@@ -56,13 +59,14 @@ struct Round {
 }
 
 impl Rounds {
-    /// A machine has this clock.
+    /// Records a machine's clock.
     pub(crate) fn on_clock(&mut self, store: StoreId, clock: Clock) {
         self.clocks.insert(store, clock);
     }
 
-    /// C2: whoever echoed a round votes for nobody else in a later term, nor stands for election,
-    /// while the echo binds it, over restarts, unless the leader itself handed over.
+    /// Checks that a peer that acknowledged a round neither campaigns nor votes for another
+    /// candidate in a later term until its promise expires (C2). The promise survives restarts, and
+    /// only a leadership transfer releases it.
     pub(super) fn on_send(&mut self, now: Duration, message: &PeerMessage) -> Result<(), String> {
         let PeerBody::Raft(raft) = &message.body else {
             return Ok(());
@@ -157,8 +161,9 @@ impl Rounds {
         Ok(())
     }
 
-    /// C2: a lease counts from when a round was sent that a majority of voters echoed. M4: it is
-    /// not renewed while the region splits. `applied` is how far the leader has applied.
+    /// Checks that a lease starts at the send time of a round that a majority of voters
+    /// acknowledged (C2), and is not renewed during a split (M4). `applied` is the leader's applied
+    /// index.
     pub(crate) fn on_lease(
         &mut self,
         store: StoreId,
@@ -197,7 +202,8 @@ impl Rounds {
         }
     }
 
-    /// R10: leave to read rests on a round that began after the read was asked for, at `asked`.
+    /// Checks that a read index is confirmed by a round sent no earlier than the request time,
+    /// `asked` (R10).
     pub(super) fn check_read(
         &self,
         group: GroupId,
@@ -225,13 +231,14 @@ impl Reign {
         self.rounds.last().map_or(Seq(0), |round| round.seq)
     }
 
-    /// The last round up to this one.
+    /// Returns the last round whose number is at most `seq`.
     fn round(&self, seq: Seq) -> Option<Round> {
         let known = self.rounds.partition_point(|round| round.seq <= seq);
         self.rounds[..known].last().copied()
     }
 
-    /// The last round that a majority of voters has echoed, of each half.
+    /// Returns the last round acknowledged by a majority of both the incoming and the outgoing
+    /// voters.
     fn confirmed(&self, configuration: &Configuration) -> Option<Seq> {
         let echoed = |peer: &PeerId| match *peer == self.leader {
             true => self.last(),
@@ -240,7 +247,7 @@ impl Reign {
         let reached = |voters: &BTreeSet<PeerId>| {
             let mut all: Vec<Seq> = voters.iter().map(echoed).collect();
             all.sort_unstable();
-            // So many have less, which is no majority, and the others are one.
+            // Skip the largest minority that leaves a majority.
             let fewer = all.len().saturating_sub(1) / 2;
             all.get(fewer).copied()
         };
@@ -250,7 +257,7 @@ impl Reign {
     }
 }
 
-/// A single voter needs nobody's echo.
+/// Returns whether the group has a single voter, which needs no acknowledgements.
 fn is_alone(configuration: &Configuration) -> bool {
     configuration.voters.len() == 1 && configuration.voters_outgoing.is_empty()
 }

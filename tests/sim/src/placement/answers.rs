@@ -1,4 +1,4 @@
-//! Calls of the production services, as their messages arrive.
+//! Dispatches incoming requests to placement's production services.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,15 @@ use super::{Question, Reply};
 
 type Heartbeat = Result<pdpb::RegionHeartbeatRequest, Status>;
 
-/// The streams of heartbeats of stores, each in its life.
+/// The open heartbeat stream of each store, with the process lifetime that opened it.
 #[derive(Default)]
 pub(super) struct Streams {
     open: BTreeMap<StoreId, (u64, mpsc::UnboundedSender<Heartbeat>)>,
 }
 
 impl Streams {
-    /// Passes a heartbeat on. If it is the first on its stream, the task is returned that answers there.
+    /// Forwards a heartbeat to its store's stream. If that opens a new stream, returns the task
+    /// that sends the stream's responses.
     pub(super) fn send(
         &mut self,
         from: Asker,
@@ -70,13 +71,13 @@ impl Streams {
         })
     }
 
-    /// The connection to a store broke.
+    /// Closes a store's stream after its connection broke.
     pub(super) fn end(&mut self, store: StoreId) {
         self.open.remove(&store);
     }
 }
 
-/// Who asks, as the asker's connection says it.
+/// Builds the request header that identifies the sender, as its connection would.
 fn header(from: Asker, cluster_id: u64) -> Option<pdpb::RequestHeader> {
     let (sender, process) = match from {
         Asker::Store { id, life } => {
@@ -95,7 +96,7 @@ fn header(from: Asker, cluster_id: u64) -> Option<pdpb::RequestHeader> {
     })
 }
 
-/// What the service answers.
+/// Calls the service and returns its response.
 pub(super) async fn answer(
     service: &Service,
     from: Asker,
@@ -117,21 +118,21 @@ pub(super) async fn answer(
     }
 }
 
-/// The answer to a message by the method of the service that takes it.
+/// Calls a method of the service and unwraps the response.
 macro_rules! call {
     ($service:ident.$method:ident($request:expr)) => {
         $service.$method(Request::new($request)).await?.into_inner()
     };
 }
 
-/// Calls of stores and clients.
+/// Serves a request from a store or client.
 async fn ask(
     service: &Service,
     from: Asker,
     header: Option<pdpb::RequestHeader>,
     question: Question,
 ) -> Result<Reply, Status> {
-    /// The same, said by whom.
+    /// Adds the sender's header to a request.
     macro_rules! said {
         ($request:expr) => {{
             let mut request = $request;
@@ -169,7 +170,7 @@ async fn ask(
     })
 }
 
-/// Calls of operators and of other members.
+/// Serves a request from an administrator or another member.
 async fn answer_admin(service: &Service, question: Question) -> Result<Reply, Status> {
     match question {
         Question::Command(command) => return Ok(Reply::Command(service.execute(&command).await?)),

@@ -1,4 +1,4 @@
-//! What a member says and does, held against the invariants.
+//! Checks a member's state and responses against the invariants.
 
 use tinykv_placement::convert::region_from_proto;
 use tinykv_placement::timestamps::Timestamp;
@@ -9,7 +9,7 @@ use super::member::Member;
 use super::{GROUP, Reply};
 
 impl Member {
-    /// A leadership that has begun.
+    /// Records that this member has become leader, once per term.
     pub(super) fn note_leadership(&mut self, context: &mut Context) {
         let id = self.host.id;
         let Some(life) = &mut self.life else {
@@ -26,7 +26,7 @@ impl Member {
         }
     }
 
-    /// What a leader knows, now and then.
+    /// Checks a leader's routes and peer addresses. Called on every tick.
     pub(super) fn check_leadership(&mut self, context: &mut Context) -> Result<(), String> {
         let Some(life) = &mut self.life else {
             return Ok(());
@@ -54,7 +54,8 @@ impl Member {
         context.invariants.placement.on_routes(&state, self.host.id)
     }
 
-    /// R11: a leader can speak to each peer of the group, also to one that is being removed.
+    /// Checks that a leader knows the address of each peer in the group, including one that is
+    /// being removed (R11).
     fn check_peers_are_known(&self) -> Result<(), String> {
         let state = self.host.region(GROUP);
         let mut peers = state.iter().flat_map(|it| &it.region.peers);
@@ -67,7 +68,7 @@ impl Member {
         }
     }
 
-    /// An answer that is about to leave.
+    /// Checks a response before it is sent.
     pub(super) fn check(&self, context: &mut Context, reply: &Reply) -> Result<(), String> {
         match reply {
             Reply::Order(order) => self.check_order(context, order),

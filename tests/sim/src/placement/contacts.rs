@@ -1,9 +1,10 @@
-//! Whom somebody takes for the members of placement, and which of them for its leader.
+//! A caller's view of the placement group's members and leader.
 
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
 
-/// The members that a store or a client knows. Members come and go, so it asks for news of them.
+/// The members that a store or client knows. The caller refreshes the list, because the membership
+/// changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {
     known: Vec<StoreId>,
@@ -15,23 +16,23 @@ impl Contacts {
         Contacts { known, believed: 0 }
     }
 
-    /// Without any there is no placement.
+    /// Returns whether no member is known, which means that the cluster has no placement group.
     pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// Whom it asks.
+    /// Returns the presumed leader, which receives the next request.
     pub(crate) fn believed(&self) -> Option<StoreId> {
         self.known.get(self.believed).copied()
     }
 
-    /// From now on it asks that one, or the next if nobody was named whom it knows.
+    /// Switches to `leader`, or to the next member if `leader` is `None` or unknown.
     pub(crate) fn turn_to(&mut self, leader: Option<StoreId>) {
         let named = self.known.iter().position(|id| Some(*id) == leader);
         self.believed = named.unwrap_or((self.believed + 1) % self.known.len().max(1));
     }
 
-    /// It is told who the members are.
+    /// Replaces the member list, unless the new one is empty.
     pub(crate) fn learn(&mut self, known: Vec<StoreId>) {
         if !known.is_empty() {
             let before = self.believed();
@@ -43,7 +44,7 @@ impl Contacts {
         }
     }
 
-    /// What a member answered about all of them.
+    /// Updates the members and the leader from a member's response.
     pub(crate) fn hear(&mut self, response: &pdpb::GetMembersResponse) {
         let members = response.members.iter();
         self.learn(members.map(|it| StoreId(it.member_id)).collect());

@@ -1,4 +1,4 @@
-//! One member: its process begins and ends, and the production core of it runs on a [`Host`].
+//! A placement member: the lifecycle of its process, which runs the production core on a [`Host`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,42 +33,42 @@ use super::{Question, Reply};
 /// A process of the placement group.
 pub(crate) struct Member {
     pub(crate) host: Host<Watched<Machine>>,
-    /// The replicated state as applied here.
+    /// The replicated state, as applied on this member.
     pub(crate) state: SharedState,
-    /// The group that it founds; none if it joined.
+    /// The initial cluster that this member bootstraps, or `None` if it joined an existing one.
     founds: Option<InitialCluster>,
-    /// Its clocks and the disk with the file `MEMBERS`, on which nothing fails.
+    /// The core's clocks, and a fault-free disk for the `MEMBERS` file.
     env: SimEnv,
     shortage: Shortage,
     pub(super) life: Option<Life>,
-    /// Whether its process has ended for good.
+    /// Whether the process has exited permanently.
     pub(crate) has_left: bool,
 }
 
-/// The core in one life of the process, and whom it waits for.
+/// The core and its pending calls during one lifetime of the process.
 pub(super) struct Life {
     pub(super) service: Service,
     runtime: Runtime<Watched<Machine>>,
     streams: Streams,
     answers: mpsc::UnboundedSender<Said>,
     said: mpsc::UnboundedReceiver<Said>,
-    /// The last term that it led in,
+    /// The last term in which this member led.
     pub(super) led: Option<Term>,
-    /// and how many operators had ended then when it was last looked.
+    /// Number of operators that had ended in that term at the last check.
     pub(super) ended: usize,
 }
 
-/// What a task of the core came to.
+/// The result of one of the core's tasks.
 pub(super) enum Said {
     Reply(Asker, u64, Box<Reply>),
-    /// Timestamps, and whether the member knew the time when it drew them.
+    /// Allocated timestamps, and whether the member knew the time when it allocated them.
     Timestamps(Asker, u64, pdpb::TsoResponse, bool),
-    /// The process has to end.
+    /// The process must exit.
     Failure(Failure),
 }
 
 impl Member {
-    /// A member that founds the group with these.
+    /// Creates a member that bootstraps the group formed by `founders`.
     pub(crate) fn founder(host: Host<Watched<Machine>>, founders: &[StoreId]) -> Member {
         let entry = |id: &StoreId| format!("{}={}", name_of(*id), url_of(&name_of(*id)));
         let entries: Vec<String> = founders.iter().map(entry).collect();
@@ -80,7 +80,7 @@ impl Member {
         )
     }
 
-    /// A member that was added under this name and was told whom it joins.
+    /// Creates a member that was added under `name` and has received its join response.
     pub(crate) fn joining(host: Host<Watched<Machine>>, name: &str, told: JoinResponse) -> Member {
         let member = Member::new(host, None);
         let known = member.known_members();
@@ -104,7 +104,7 @@ impl Member {
         KnownMembers::open(self.env.shared(), Path::new("")).expect("nothing fails on that disk")
     }
 
-    /// The core begins on what the process has found.
+    /// Starts the core on the recovered state.
     fn begin_core(&mut self) -> Result<(), HostError> {
         self.env.crash(CrashMode::DropUnsynced);
         let known_members = Arc::new(self.known_members());
@@ -165,7 +165,7 @@ impl Member {
         Ok(())
     }
 
-    /// Runs the core until it waits for something, and says what it has to say.
+    /// Runs the core until all its tasks are blocked, and sends its responses.
     fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
         set_clocks(&self.env, context, &self.host);
         let (Some(life), Some(running)) = (&mut self.life, &mut self.host.running) else {
@@ -203,7 +203,7 @@ impl Member {
         Ok(())
     }
 
-    /// A question arrives.
+    /// Handles an incoming request.
     pub(crate) fn on_question(
         &mut self,
         context: &mut Context,
@@ -238,7 +238,7 @@ impl Member {
         self.run(context)
     }
 
-    /// Another member answers.
+    /// Handles a response from another member.
     pub(crate) fn on_reply(
         &mut self,
         context: &mut Context,
@@ -251,7 +251,7 @@ impl Member {
         self.run(context)
     }
 
-    /// The stream of a store's heartbeats broke.
+    /// Handles the end of a store's heartbeat stream.
     pub(crate) fn on_stream_ended(
         &mut self,
         context: &mut Context,
@@ -263,7 +263,7 @@ impl Member {
         self.run(context)
     }
 
-    /// The routes as this member has them, if it surely leads at this moment.
+    /// Returns this member's routes, if it is certain to be the leader at this moment.
     pub(crate) fn routes(&self, context: &Context) -> Option<Vec<Region>> {
         set_clocks(&self.env, context, &self.host);
         self.host.running.as_ref()?;
@@ -272,7 +272,7 @@ impl Member {
     }
 }
 
-/// Tells the member what a task of it came to.
+/// Sends a task's result to its member.
 pub(super) fn tell(answers: &mpsc::UnboundedSender<Said>, said: Said) {
     let _process_is_gone = answers.send(said);
 }
@@ -296,7 +296,7 @@ fn address_of(name: &str) -> String {
     format!("{name}:2379")
 }
 
-/// Where a member is reached that has this name.
+/// Returns the URL of the member with this name.
 pub(crate) fn url_of(name: &str) -> String {
     format!("http://{}", address_of(name))
 }

@@ -1,9 +1,9 @@
-//! What travels between placement and everybody: the messages of its services, which both ends make
-//! and read by the production conversions.
+//! The messages of placement's services, which both ends build and read with the production
+//! conversions.
 //!
-//! Each is encoded and decoded on its way. Which call an answer belongs to is known to whoever
-//! called, so a number goes along. That a member does not lead is the status of a call. Whoever founds
-//! the cluster sends commands, which the log encodes.
+//! Each message is encoded and decoded in transit. It carries a call number, because a real caller
+//! knows which call a response belongs to. A member that is not the leader reports this as the
+//! call's status. The bootstrap sends commands, which the log encodes.
 
 use tinykv_keys::Asker;
 use tinykv_placement::convert::{peer_to_proto, region_to_proto};
@@ -16,7 +16,8 @@ use tinykv_replica::{Peer, Region};
 
 use super::super::envelope::travelled;
 
-/// An enum of messages, each of which is encoded and decoded on its way, and of what is no message.
+/// Defines an enum of messages that are encoded and decoded in transit, plus variants that are
+/// passed unchanged.
 macro_rules! messages {
     (
         $(#[$about:meta])* $name:ident {
@@ -33,7 +34,7 @@ macro_rules! messages {
         }
 
         impl $name {
-            /// As it arrives.
+            /// Returns the message as the receiver decodes it.
             pub(crate) fn over_the_wire(self) -> $name {
                 match self {
                     $($name::$message(it) => $name::$message(travelled(&it)),)*
@@ -45,91 +46,92 @@ macro_rules! messages {
 }
 
 messages! {
-    /// What somebody asks of placement, or tells it.
+    /// A request or report to placement.
     Question {
         /// A store registers its start.
         PutStore(pdpb::PutStoreRequest),
-        /// A store lives.
+        /// A store reports that it is alive.
         StoreHeartbeat(pdpb::StoreHeartbeatRequest),
-        /// A store tells who waits there for locks.
+        /// A store reports the transactions that are waiting for its locks.
         LockWaits(placement::ReportLockWaitsRequest),
-        /// A region's leader reports.
+        /// A region's leader reports the region's state.
         RegionHeartbeat(pdpb::RegionHeartbeatRequest),
-        /// A leader wants ids for the children of a split.
+        /// A leader requests ids for the children of a split.
         SplitIds(pdpb::AskBatchSplitRequest),
-        /// A store whose log was damaged wants an id: those of new peers are above.
+        /// A store with a damaged log requests a fresh id. Peers created later have higher ids.
         FreshId(pdpb::AllocIdRequest),
-        /// A leader has split its region: all parts of it.
+        /// A leader reports all regions that resulted from a split.
         Split(pdpb::ReportBatchSplitRequest),
-        /// Who holds a key?
+        /// Looks up the region that holds a key.
         Locate(pdpb::GetRegionRequest),
-        /// What is a region by now? Asked by a peer that hears of no leader.
+        /// Looks up a region's current state. Sent by a peer that has no leader.
         Region(pdpb::GetRegionByIdRequest),
-        /// Some timestamps, please.
+        /// Requests timestamps.
         Timestamps(pdpb::TsoRequest),
-        /// A request of whoever sits at the terminal.
+        /// An administrator requests an operator.
         Operate(placement::AddOperatorRequest),
-        /// An operator empties a store, or lets it stay.
+        /// An administrator drains a store, or cancels a drain.
         Drain(placement::DrainRequest),
-        /// An operator keeps a store from leading, or lets it lead again.
+        /// An administrator starts or stops evicting leaders from a store.
         EvictLeaders(placement::EvictLeadersRequest),
-        /// An operator spreads regions.
+        /// An administrator scatters regions.
         Scatter(placement::ScatterRequest),
-        /// Who are the members? Anyone of them answers.
+        /// Requests the member list, which any member can serve.
         Members(pdpb::GetMembersRequest),
-        /// Somebody at the terminal adds or removes a member.
+        /// An administrator adds or removes a member.
         ChangeMembers(placement::ChangeMembersRequest),
-        /// A process that was added wants to know whom it joins.
+        /// An added process asks which cluster it joins.
         Join(placement::JoinRequest),
-        /// A member says who it is.
+        /// A member registers its identity.
         Register(placement::RegisterRequest),
-        /// A member asks another what time it is.
+        /// A member requests another member's time.
         Greet(placement::GreetRequest),
     }
     command => command,
-    /// A command of whoever founds the cluster.
+    /// A command that bootstraps the cluster.
     Command(Command),
 }
 
 messages! {
-    /// What placement says.
+    /// A response or order from placement.
     Reply {
-        /// Whether a store may take part.
+        /// Accepts or rejects a store's registration.
         StorePut(pdpb::PutStoreResponse),
-        /// A store was heard.
+        /// Acknowledges a store's heartbeat.
         StoreHeartbeat(pdpb::StoreHeartbeatResponse),
-        /// Which transactions wait for each other.
+        /// The deadlocks among the reported lock waits.
         Deadlocks(placement::ReportLockWaitsResponse),
-        /// The leader of a region is told to do something.
+        /// An order for a region's leader.
         Order(pdpb::RegionHeartbeatResponse),
         /// Ids for the children of a split.
         SplitIds(pdpb::AskBatchSplitResponse),
-        /// An id that nobody had before.
+        /// A newly allocated id.
         FreshId(pdpb::AllocIdResponse),
-        /// Who holds the key, or what the region is by now.
+        /// The current state of the region that was looked up by key or id.
         Region(pdpb::GetRegionResponse),
-        /// Timestamps up to this one.
+        /// A batch of timestamps, identified by the last one.
         Timestamps(pdpb::TsoResponse),
-        /// Who the members are.
+        /// The member list.
         Members(pdpb::GetMembersResponse),
-        /// What became of the request to add or remove a member.
+        /// The result of a request to add or remove a member.
         MembersChanged(placement::ChangeMembersResponse),
-        /// Whom a process joins.
+        /// The cluster that a process joins.
         Joined(placement::JoinResponse),
-        /// Whether a member may take part.
+        /// Accepts or rejects a member's registration.
         Registered(placement::RegisterResponse),
-        /// What time it is for a member.
+        /// A member's current time.
         Greeted(placement::GreetResponse),
     }
     status => status,
-    /// The call failed: the member does not lead, or there is none that could answer.
+    /// The call failed, because the member is not the leader or no member could respond.
     Failed {
-        /// Whether the call was to locate a key.
+        /// Whether the call was a key lookup.
         was_locating: bool,
     },
-    /// The call was answered, and whoever made it does not read what: a report, a request, or a refusal.
+    /// The call was answered, but the caller ignores the content. Used for reports, operator
+    /// requests and rejections.
     Done,
-    /// What became of a command.
+    /// The result of a command.
     Command(state::Reply),
 }
 
@@ -139,7 +141,7 @@ impl Reply {
     }
 }
 
-/// A request as the command line sends it.
+/// Builds an operator request as the command line tool sends it.
 pub(crate) fn request(region: GroupId, request: Manual) -> placement::AddOperatorRequest {
     let action = match request {
         Manual::Split { keys } => wished::Action::Split(placement::SplitAtKeys { keys }),
@@ -170,7 +172,8 @@ pub(crate) fn request(region: GroupId, request: Manual) -> placement::AddOperato
     }
 }
 
-/// A region as the asker has to see it; nothing if there is none.
+/// Builds a lookup response in the caller's key encoding. The response is empty if no region was
+/// found.
 pub(crate) fn located(
     found: Option<(Region, Option<Peer>)>,
     asker: Asker,

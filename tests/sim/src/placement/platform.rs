@@ -1,5 +1,5 @@
-//! What the core of a member runs on here: its clocks are set and its lease is copied in before it is
-//! polled, and what it wants done is taken out afterwards.
+//! The simulated platform under a member's core. The simulator updates its clocks and lease before
+//! polling the core, and collects its syscalls afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use super::super::runtime::{Syscall, Syscalls};
 use super::super::watched::Watched;
 use super::{GROUP, Question, Reply};
 
-/// See the module.
+/// The simulator's implementation of placement's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) directory: Arc<Directory>,
     pub(super) starts: Starts,

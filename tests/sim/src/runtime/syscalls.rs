@@ -1,4 +1,4 @@
-//! What production code wants of the simulated world.
+//! Requests from production code to the simulator.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,38 +11,38 @@ use super::super::client::Packet;
 use super::super::placement::{Question, Reply};
 use super::super::transactions::Errand;
 
-/// A look at a shard.
+/// A closure that inspects a shard.
 type Look<S> = Box<dyn FnOnce(&Shard<S>) + Send>;
 
-/// One syscall, often with the place for its outcome.
+/// A request to the simulator. Most variants that have a result carry a channel for it.
 pub(crate) enum Syscall<S: StateMachine> {
-    /// Another task starts.
+    /// Spawns a task.
     Spawn(PlatformFuture<'static, ()>),
     Sleep(Duration, oneshot::Sender<()>),
-    /// The shard is told something.
+    /// Posts an event to the shard.
     Post(Event),
-    /// The shard is looked at.
+    /// Inspects the shard.
     Look(Look<S>),
-    /// The shard is asked.
+    /// Sends a request to the shard and awaits its response.
     Request(
         Box<dyn FnOnce(WaiterId) -> Event + Send>,
         oneshot::Sender<Outcome<S::Reply>>,
     ),
-    /// A member of placement is called.
+    /// Calls a placement member.
     Call(StoreId, Question, oneshot::Sender<Reply>),
-    /// A member of placement is told something.
+    /// Sends a message to a placement member without awaiting a response.
     Tell(StoreId, Question),
-    /// The leader of a transactional key is called, wherever it is.
+    /// Calls the leader of the region that holds a transactional key, on any store.
     CallLeader(Errand),
-    /// A client is answered.
+    /// Sends a response to a client.
     Answer(Packet),
-    /// Something cannot be done that always can, but on a disk that fails.
+    /// Reports an error from an operation that can fail only on a faulty disk.
     Fail(String),
-    /// Something rare has happened.
+    /// Counts a hit of a rare code path.
     Probe(&'static str),
 }
 
-/// The syscalls that nobody has seen to yet.
+/// A queue of pending syscalls.
 pub(crate) struct Syscalls<S: StateMachine>(Mutex<Vec<Syscall<S>>>);
 
 impl<S: StateMachine> Default for Syscalls<S> {
@@ -61,7 +61,8 @@ impl<S: StateMachine> Syscalls<S> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes a syscall once it is polled, and ends with the outcome. Without one it never ends.
+    /// Returns a future that makes a syscall when first polled, and resolves to its result. The
+    /// future stays pending if no result is delivered.
     pub(crate) fn ask<'a, T: Send + 'static>(
         &'a self,
         syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall<S> + Send + 'a,
@@ -80,7 +81,7 @@ impl<S: StateMachine> Syscalls<S> {
         self.ask(move |done| Syscall::Sleep(time, done))
     }
 
-    /// What the shard says of itself.
+    /// Inspects the shard with `look` and returns the result.
     pub(crate) fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Shard<S>) -> T + Send + 'static,
@@ -93,7 +94,7 @@ impl<S: StateMachine> Syscalls<S> {
         self.ask(tell)
     }
 
-    /// What the shard answers to an event.
+    /// Sends an event to the shard and returns its response.
     pub(crate) fn request(
         &self,
         event: impl FnOnce(WaiterId) -> Event + Send + 'static,

@@ -1,4 +1,4 @@
-//! Tasks of a simulated process: what is woken is polled, the oldest first, until nothing can go on.
+//! The executor of a simulated process. It polls woken tasks, oldest first, until all are blocked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Wake, Waker};
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The tasks of a process in one of its lives.
+/// The tasks of one lifetime of a process.
 #[derive(Default)]
 pub(crate) struct Tasks {
     tasks: BTreeMap<u64, (Task, Waker)>,
@@ -15,8 +15,8 @@ pub(crate) struct Tasks {
     woken: Arc<Woken>,
 }
 
-/// Numbers of tasks that can go on. The order in which they were woken does not count: it may differ
-/// from run to run.
+/// The numbers of the tasks that are ready to run. The wake order is ignored, because it may differ
+/// between runs.
 #[derive(Debug, Default)]
 struct Woken(Mutex<BTreeSet<u64>>);
 
@@ -50,7 +50,7 @@ impl Tasks {
         !self.woken.lock().is_empty()
     }
 
-    /// Polls until no task can go on.
+    /// Polls the woken tasks until all are blocked.
     pub(crate) fn run(&mut self) {
         loop {
             let next = self.woken.lock().pop_first();

@@ -1,4 +1,4 @@
-//! Calls of clients, served by the code of the real store.
+//! Serves client requests with the production store code.
 
 use tinykv_client::retry::Access;
 use tinykv_command::Reply;
@@ -12,7 +12,7 @@ use super::super::runtime::Syscall;
 use super::Store;
 
 impl Store {
-    /// A client's request arrives.
+    /// Handles a client's request.
     pub(crate) fn on_call(
         &mut self,
         context: &mut Context,
@@ -38,7 +38,8 @@ impl Store {
                 platform.syscalls.make(syscall);
             });
             life.runtime.spawn(match method.access() {
-                // A coordinator proposes many commands for one call.
+                // Transactions are not tracked, because a coordinator proposes many commands for
+                // one call.
                 Access::Write if method != Method::Together => writes.carry_out(mark, serve),
                 _ => serve,
             });
@@ -46,7 +47,7 @@ impl Store {
         self.settle(context)
     }
 
-    /// The shard answers a request.
+    /// Handles the shard's response to a request.
     pub(super) fn on_outcome(
         &mut self,
         context: &mut Context,

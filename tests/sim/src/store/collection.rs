@@ -1,4 +1,4 @@
-//! The compaction filter of a store, and what it may drop (X5).
+//! Runs a store's compaction filter, and checks the records that it drops (X5).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,8 +13,8 @@ use super::super::event::Context;
 use super::super::host::{HostError, without_faults};
 use super::Store;
 
-/// One look in so many reads the cutoffs anew, and one of these in so many has all tables compacted. Replicas
-/// drop the same records at different times.
+/// One in `REFRESH_ONE_IN` periodic checks reloads the cutoffs, and one in `REVISIT_ONE_IN` of
+/// those also compacts all tables. Replicas therefore drop the same records at different times.
 const REFRESH_ONE_IN: u64 = 3;
 const REVISIT_ONE_IN: u64 = 8;
 
@@ -37,13 +37,14 @@ impl CompactionFilter for Collection {
 }
 
 impl Store {
-    /// Gives the next life a filter that knows no cutoffs yet.
+    /// Installs a new filter without cutoffs for the next start of the process.
     pub(super) fn reset_collection(&mut self) {
         self.collection = Arc::default();
         self.host.options.lsm.compaction_filter = Some(self.collection.clone());
     }
 
-    /// Does what `tinykv_store::raw::expiry::run` does in a process, once history has been cleared.
+    /// Refreshes the cutoffs once history has been cleared, as `tinykv_store::raw::expiry::run` does in
+    /// a real process.
     pub(super) fn refresh_collection(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
         let (_, cleared) = life.reporting.told.history();
@@ -56,7 +57,8 @@ impl Store {
         }
     }
 
-    /// X5: a replica that starts from its tables misses none of the dropped records.
+    /// Checks that a replica restarting from its flushed tables needs none of the dropped records
+    /// (X5).
     pub(super) fn check_collection(&self, context: &mut Context) -> Result<(), HostError> {
         let dropped = self.collection.dropped.lock();
         let dropped = std::mem::take(&mut *dropped.unwrap_or_else(PoisonError::into_inner));
@@ -71,7 +73,7 @@ impl Store {
                 let ranges = StoreMachine::ranges(&state.region);
                 ranges.iter().any(|it| it.start <= key && key < it.end)
             };
-            // The record of a peer that was removed may stand beside that of its successor.
+            // The state record of a removed peer may coexist with that of its successor.
             let holders: Vec<&RegionState> = flushed.iter().filter(holds).collect();
             let needs = |state: &&RegionState| StoreMachine::is_content(state, &key, &value);
             if !holders.is_empty() && holders.iter().all(needs) {
@@ -85,7 +87,7 @@ impl Store {
     }
 }
 
-/// The states of regions that a crash would leave.
+/// Returns the flushed region states, which would survive a crash.
 fn states(lsm: &Lsm) -> Result<Vec<RegionState>, LsmError> {
     let pairs = read_pairs(&lsm.flushed_snapshot(), &space::region_states())?;
     let states = pairs.iter().map(|(_, state)| RegionState::decode(state));

@@ -1,5 +1,5 @@
-//! The production code of a store in one life of its process: the service for clients, registration,
-//! heartbeats, orders, splits, orphans and tombstones.
+//! Runs a store's production code for one lifetime of its process: the client service,
+//! registration, heartbeats, orders, splits, and the cleanup of orphans and tombstones.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ use super::link::Link;
 use super::platform::{Condition, SimPlatform};
 use super::{FIRST_STORE, address};
 
-/// Everything is shorter than in a process.
+/// The store's intervals, all shorter than in a real process.
 const INTERVALS: Intervals = Intervals {
     store_heartbeat_max: Duration::from_millis(400),
     region_at_rest_s: 2,
@@ -49,16 +49,16 @@ const INTERVALS: Intervals = Intervals {
     collection: Duration::from_millis(300),
 };
 
-/// What the process plans with.
+/// The memory budget of the process.
 const MEMORY_BYTES: u64 = 1 << 30;
 
-/// See the module.
+/// The production tasks and services of a running store.
 pub(super) struct Life {
     pub(super) runtime: Runtime<Watched<StoreMachine>>,
     pub(super) reporting: Reporting,
     pub(super) calls: Calls,
     pub(super) platform: Arc<SimPlatform>,
-    /// Why the process has to end for good.
+    /// The failure that requires the process to exit permanently.
     failure: Arc<Mutex<Option<Failure>>>,
     reach: Reach,
     connected: BTreeSet<StoreId>,
@@ -66,7 +66,7 @@ pub(super) struct Life {
 }
 
 impl Life {
-    /// A process that was just started.
+    /// Creates the services of a process that has just started.
     pub(super) fn new(
         host: &Host<Watched<StoreMachine>>,
         running: &Running<Watched<StoreMachine>>,
@@ -125,13 +125,13 @@ impl Life {
         }
     }
 
-    /// There is a cluster to report to.
+    /// Starts registering with placement and reporting to it. The cluster must be bootstrapped.
     pub(super) fn join(&mut self, log_was_damaged: bool) {
         let reporting = self.reporting.clone();
         self.runtime.spawn(live(reporting, log_was_damaged));
     }
 
-    /// Runs the tasks until all wait; the failure with which the process has to end.
+    /// Runs the tasks until all are blocked. Returns the fatal failure, if one occurred.
     pub(super) fn run(
         &mut self,
         context: &mut Context,
@@ -147,7 +147,7 @@ impl Life {
         failure.take()
     }
 
-    /// Lets the process notice its condition.
+    /// Updates the process's view of its connections, its disk and its damaged replicas.
     pub(super) fn look(
         &mut self,
         context: &mut Context,
@@ -178,7 +178,7 @@ impl Life {
         self.damaged = damaged;
     }
 
-    /// Tries all other stores, and says which cannot be reached.
+    /// Probes all other stores, and returns the unreachable ones.
     fn unreachable(
         &mut self,
         context: &mut Context,
@@ -214,7 +214,7 @@ impl Life {
     }
 }
 
-/// What a process does once it has its identity.
+/// Registers the store and starts its background tasks, once it has an identity.
 async fn live(reporting: Reporting, log_was_damaged: bool) {
     if let Err(failure) = join(&reporting, log_was_damaged).await {
         reporting.fatal.report(failure);
@@ -238,7 +238,7 @@ async fn join(reporting: &Reporting, log_was_damaged: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// The directory with the store's identity.
+/// Opens the data directory that holds the store's identity.
 fn open(env: &SimEnv, store: StoreId) -> DataDir {
     let dir = DataDir::open(env.shared(), Path::new("store"), Role::Store);
     let mut dir = dir.expect("nothing fails on that disk");
@@ -249,7 +249,7 @@ fn open(env: &SimEnv, store: StoreId) -> DataDir {
     dir
 }
 
-/// What the shard is told and asked.
+/// Records probes and split parents for an event sent to the shard.
 fn note(context: &mut Context, event: &Event) {
     match event {
         Event::Admin(request) => match &request.action {

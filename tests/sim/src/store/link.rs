@@ -1,4 +1,4 @@
-//! The connections of a store to placement.
+//! A store's connection to placement.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,17 +12,19 @@ use tonic::Status;
 
 use super::super::placement::Contacts;
 
-/// Time between questions who the members of placement are.
+/// The interval between requests for placement's member list.
 const CONTACTS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Outlives the process, which finds the members in its settings.
+/// A store's connection state. It survives restarts, because a real process finds the members in
+/// its settings.
 pub(super) struct Link(Mutex<State>);
 
 struct State {
     contacts: Contacts,
-    /// When a member is asked next who they are.
+    /// The time of the next request for the member list.
     contacts_due: Duration,
-    /// The stream of region heartbeats: to whom it leads, and where orders go.
+    /// The region heartbeat stream: the member at its other end, and the channel for incoming
+    /// orders.
     stream: Option<(
         StoreId,
         mpsc::UnboundedSender<Result<pdpb::RegionHeartbeatResponse, Status>>,
@@ -30,7 +32,7 @@ struct State {
 }
 
 impl State {
-    /// The stream breaks unless it leads to the member that is believed to lead.
+    /// Closes the stream unless it is connected to the presumed leader.
     fn follow(&mut self) {
         let believed = self.contacts.believed();
         self.stream.take_if(|(member, _)| Some(*member) != believed);
@@ -50,17 +52,17 @@ impl Link {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is no placement.
+    /// Returns whether the cluster has no placement group.
     pub(super) fn is_empty(&self) -> bool {
         self.lock().contacts.is_empty()
     }
 
-    /// The member that is believed to lead.
+    /// Returns the presumed leader.
     pub(super) fn member(&self) -> Option<StoreId> {
         self.lock().contacts.believed()
     }
 
-    /// Whether it is time to ask who the members are.
+    /// Returns whether the member list is due for a refresh, and if so schedules the next one.
     pub(super) fn is_outdated(&self, now: Duration) -> bool {
         let mut state = self.lock();
         let is_due = state.contacts_due <= now;
@@ -76,14 +78,14 @@ impl Link {
         state.follow();
     }
 
-    /// A member says who all of them are.
+    /// Updates the members and the leader from a member's response.
     pub(super) fn hear(&self, members: &pdpb::GetMembersResponse) {
         let mut state = self.lock();
         state.contacts.hear(members);
         state.follow();
     }
 
-    /// This member does not answer, or does not lead: the next one is asked.
+    /// Switches to the next member, because `member` is unresponsive or not the leader.
     pub(super) fn turn_away(&self, member: StoreId) {
         let mut state = self.lock();
         if state.contacts.believed() == Some(member) {

@@ -1,4 +1,5 @@
-//! What the production code of a store runs on here: a host, and placement behind the simulated network.
+//! The simulated platform under a store's production code: a host, and placement across the
+//! simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -39,10 +40,10 @@ use super::super::watched::Watched;
 use super::link::Link;
 use super::writes::Writes;
 
-/// A member that does not answer for so long is not asked any more.
+/// Timeout of a call to placement, after which the store switches to another member.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The simulator's implementation of the store's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) syscalls: Arc<Syscalls<Watched<StoreMachine>>>,
     pub(super) env: SimEnv,
@@ -56,7 +57,7 @@ pub(super) struct SimPlatform {
     pub(super) backups: tinykv_backup::Place,
 }
 
-/// What a process notices about itself now and then.
+/// A process's periodically refreshed view of its connections and its disk.
 #[derive(Default)]
 pub(super) struct Condition {
     pub(super) unreachable: Vec<Unreachable>,
@@ -91,7 +92,7 @@ impl SimPlatform {
         look(&condition.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Calls the member that is believed to lead placement.
+    /// Calls the presumed leader of placement.
     fn call<'a, T: Send + 'a>(
         &'a self,
         question: Question,
@@ -126,7 +127,7 @@ fn no_answer() -> CallError {
     }
 }
 
-/// The answer, unless its header says that the call is refused.
+/// Returns the response, or an error if its header reports a rejection.
 fn accepted<T>(header: Option<&pdpb::ResponseHeader>, answer: T) -> Option<Result<T, CallError>> {
     let error = header.and_then(|header| header.error.as_ref());
     Some(match error {
@@ -447,6 +448,6 @@ impl Platform for SimPlatform {
         Box::pin(self.errand(deadline, |done| Errand::Raw(key, Box::new(request), done)))
     }
 
-    /// The next call that fails turns to another member.
+    /// Does nothing, because the next failed call switches to another member.
     fn forget_leader(&self) {}
 }

@@ -1,4 +1,5 @@
-//! A process leads by the space on its disk, as the maintenance of a real one has it.
+//! Adjusts a process's leader priority to its free disk space, as the maintenance of a real process
+//! does.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,16 +12,16 @@ use tinykv_replica::{Event, StateMachine};
 use super::super::event::Context;
 use super::super::host::Host;
 
-/// With less than this a disk counts as full.
+/// A disk with less free space than this counts as full.
 const RESERVE_BYTES: u64 = 64 << 10;
 
-/// A shortage as everything is here: shorter.
+/// Returns a shortage tracker with shorter delays than in production.
 pub(crate) fn shortage() -> Shortage {
     Shortage::new(Duration::from_millis(100), Duration::from_millis(500))
 }
 
 impl<S: StateMachine> Host<S> {
-    /// Looks at the disk, and changes the leader_priority to lead where that follows.
+    /// Checks the free disk space, and changes the leader priority if necessary.
     pub(crate) fn follow_space(&mut self, context: &mut Context, shortage: &mut Shortage) {
         let now = self.local(context);
         let Ok(available) = self.computer.env.available_space(Path::new("")) else {
@@ -33,7 +34,7 @@ impl<S: StateMachine> Host<S> {
         };
         match leader_priority {
             LeaderPriority::Last => context.report.probe("reluctant_for_want_of_space"),
-            // It may be reluctant for another reason.
+            // The priority may have been lowered for another reason.
             LeaderPriority::Normal if self.config.leader_priority != leader_priority => return,
             LeaderPriority::Normal => {}
         }

@@ -1,7 +1,7 @@
-//! Whose writes a store proposes.
+//! Attributes a store's proposals to the client writes that caused them.
 //!
-//! Production code knows no [`Mark`]: it is kept beside the task that serves the call, and follows to the
-//! tasks which that one starts.
+//! Production code is unaware of the [`Mark`]. The mark is therefore attached to the task that
+//! serves the call, and inherited by the tasks that it spawns.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -12,13 +12,13 @@ use tinykv_store::context::platform::PlatformFuture;
 
 use super::super::client::Mark;
 
-/// See the module.
+/// The marks of the running task and of recent proposals.
 #[derive(Default)]
 pub(super) struct Writes(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Whose write the task carries out that runs now.
+    /// The mark of the write that the running task is executing.
     current: Option<Mark>,
     proposed: BTreeMap<WaiterId, Mark>,
 }
@@ -28,7 +28,7 @@ impl Writes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A task that carries out this write.
+    /// Wraps `task` so that `mark` is current whenever the task is polled.
     pub(super) fn carry_out(
         self: &Arc<Writes>,
         mark: Mark,
@@ -43,7 +43,7 @@ impl Writes {
         }))
     }
 
-    /// Whose write the task carries out that runs now.
+    /// Returns the mark of the write that the running task is executing.
     pub(super) fn current(&self) -> Option<Mark> {
         self.lock().current
     }
@@ -52,7 +52,7 @@ impl Writes {
         self.lock().proposed.insert(waiter, mark);
     }
 
-    /// The writes that were proposed since this was asked last.
+    /// Returns the writes proposed since the last call.
     pub(super) fn take_proposed(&self) -> BTreeMap<WaiterId, Mark> {
         std::mem::take(&mut self.lock().proposed)
     }

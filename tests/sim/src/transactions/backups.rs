@@ -1,7 +1,8 @@
-//! Makes backups while everything else goes on, and restores them under new prefixes (B2).
+//! Takes backups concurrently with the workload and faults, and restores them under new prefixes
+//! (B2).
 //!
-//! The contents of a backup enter the histories as reads: of transactional keys at its timestamp, and of the raw keys
-//! of each region at one instant.
+//! A backup's contents are added to the histories as reads. Transactional keys count as read at the
+//! backup's timestamp, and each region's raw keys as read at one instant.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +24,9 @@ pub(super) struct Backups {
     pub(super) net: Arc<Net>,
     pub(super) history: Arc<History>,
     pub(super) place: Place,
-    /// All raw keys; accounts have the same names.
+    /// All raw keys. The accounts use the same names.
     pub(super) keys: Vec<String>,
-    /// Gets the reads of raw keys, and what went wrong.
+    /// The channel for reads of raw keys and for violations.
     pub(super) findings: Sender<Result<Operation, String>>,
 }
 
@@ -56,7 +57,8 @@ impl Backups {
                 continue;
             }
             let mut part = self.export(key, timestamp, previous.get(key)).await?;
-            // Only so soon is a busy region unchanged, with a version that was too new a moment ago.
+            // Export again immediately. Only then can a busy region be unchanged and still hold a
+            // version that was too new for the previous export.
             if self.net.chance(2) {
                 part = self
                     .export(key, self.net.timestamp().await, Some(&part))
@@ -141,13 +143,14 @@ impl Backups {
         }
     }
 
-    /// Raw keys go into a keyspace, where no client's scan meets them.
+    /// Restores a file under a new prefix. Raw keys go into a keyspace, so that clients' scans do
+    /// not see them.
     async fn restore(&self, file: &File, timestamp: u64) -> Result<(), GaveUp> {
         let mut file = file.clone();
         match file.family() {
             Family::Raw => file.set_family(Family::KeyspaceRaw),
             Family::Transactional if !file.last_key.starts_with(b"s") => {}
-            // Copies of copies would grow without end.
+            // Skip restored copies, because copying them again would grow the data without bound.
             _ => return Ok(()),
         }
         let new_prefix = Bytes::from(format!("s{timestamp}/{}/", self.net.now().as_nanos()));
@@ -162,7 +165,7 @@ impl Backups {
                     new_prefix,
                     start_key,
                     writes,
-                    // The keys are new, so both ways write them all.
+                    // The keys are new, so all are written with or without `keeps_values`.
                     keeps_values: self.net.now().as_micros().is_multiple_of(2),
                     ..Default::default()
                 };

@@ -1,4 +1,5 @@
-//! The ways in which a teller commits: in one phase, asynchronously, or [in two phases](super::two_phases).
+//! A teller's commit protocols: in one phase, asynchronously, or [in two
+//! phases](super::two_phases).
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ impl Teller {
         }
     }
 
-    /// A teller dies between two messages now and then.
+    /// Fails at random, to simulate a teller that crashes between two messages.
     pub(super) fn live_on(&self) -> Result<(), GaveUp> {
         match self.net.chance(20) {
             true => Err(GaveUp),
@@ -58,9 +59,10 @@ impl Teller {
         }
     }
 
-    /// Gives a commit up while its command is on its way, and reads the key: the read has to wait for its fate.
+    /// Abandons a commit while its command is in flight, and then reads the key. The read must wait
+    /// for the commit's outcome.
     ///
-    /// Returns the version of the read if the commit was refused, and otherwise 0.
+    /// Returns the version of the read if the commit was rejected, and otherwise 0.
     async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<u64, GaveUp> {
         let version = self.net.timestamp().await;
         let answer = self.net.call_once(key, request, Some(1)).await;
@@ -71,7 +73,8 @@ impl Teller {
         })
     }
 
-    /// Sends a one-phase commit again, as a client does that lost the answer: it gets the same timestamp.
+    /// Resends a one-phase commit, as a client does after losing the response, and checks that it
+    /// returns the same timestamp.
     async fn replay(
         &self,
         key: &str,
@@ -82,7 +85,7 @@ impl Teller {
         self.net
             .sleep(Duration::from_millis(self.net.below(600)))
             .await;
-        // After a split the other keys may lie in another region.
+        // After a split, the other keys may belong to another region.
         request.mutations.truncate(1);
         request.pessimistic_actions.truncate(1);
         let answer = self.net.call(key, request).await?;
@@ -98,7 +101,8 @@ impl Teller {
         Ok(())
     }
 
-    /// The transaction is committed once all keys are locked; nobody has to be told.
+    /// Runs an asynchronous commit. The transaction is committed as soon as all keys are locked,
+    /// without any further message.
     async fn commit_asynchronously(&self, plan: &Plan) -> Result<(), GaveUp> {
         let primary = &plan.writes[0].key;
         let mut commit = 0;
@@ -162,7 +166,7 @@ impl Teller {
         }
     }
 
-    /// Locks keys; locks of others are resolved.
+    /// Sends a prewrite, and resolves any locks of other transactions that block it.
     pub(super) async fn lock(
         &self,
         key: &str,

@@ -1,4 +1,4 @@
-//! What tellers want of the simulated world: messages to stores, timestamps, time.
+//! The tellers' interface to the simulator: requests to stores, timestamps and timers.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,30 +18,30 @@ use tokio::sync::oneshot;
 
 use super::super::client::{Asked, Mark, Packet};
 
-/// How long a call may take in all.
+/// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// How long placement may take before somebody else is asked.
+/// Timeout of a timestamp request, after which it is retried, possibly on another member.
 const DRAW_TIME_MAX: Duration = Duration::from_millis(400);
 
-/// A late copy of a request arrives within this time.
+/// Maximum delay of a duplicated request, in milliseconds.
 const LATE_MS_MAX: u64 = 4_000;
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Something that tellers want.
+/// A teller's request to the simulator.
 pub(crate) enum Syscall {
-    /// A request goes to a store.
+    /// Sends a request to a store.
     Send(StoreId, Packet, oneshot::Sender<Result<Bytes, Failure>>),
-    /// Placement says who holds a key.
+    /// Looks up the region that holds a key.
     Locate(Asker, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
-    /// Placement gives out a timestamp.
+    /// Requests a timestamp from placement.
     Draw(oneshot::Sender<u64>),
     Sleep(Duration, oneshot::Sender<()>),
     Spawn(Task),
 }
 
-/// See the module.
+/// The routes, clock and syscall queue that all tellers share.
 pub(crate) struct Net {
     index: usize,
     state: Mutex<State>,
@@ -49,25 +49,25 @@ pub(crate) struct Net {
 
 struct State {
     syscalls: Vec<Syscall>,
-    /// Of transactional keys, and of raw ones.
+    /// The route caches for transactional keys and for raw keys, in that order.
     routes: [Routes; 2],
     random: Prng,
     now: Duration,
-    /// Numbers the calls.
+    /// The number of the last call.
     last: u64,
-    /// Counts the requests that will arrive a second time.
+    /// Number of requests that were scheduled to arrive a second time.
     late_copies: u64,
     is_closing: bool,
 }
 
-/// A call has failed for good, or nobody knows whether it has.
+/// The error of a call that failed permanently or whose outcome is unknown.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GaveUp;
 
-/// Why a single attempt brought no response, as one of TiKV's clients sees it.
+/// The reason that a single attempt failed, as TiKV's clients classify it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Miss {
-    /// The request has no effect. These clients conclude that from every region error but one.
+    /// The request had no effect. TiKV's clients infer this from all region errors except one.
     Refused,
     /// The request, or a late copy of it, may take effect.
     Unknown,
@@ -112,7 +112,7 @@ impl Net {
         self.state().now
     }
 
-    /// A number below this one.
+    /// Returns a random number below `end`.
     pub(super) fn below(&self, end: u64) -> u64 {
         self.state().random.below(end)
     }
@@ -121,7 +121,7 @@ impl Net {
         self.state().random.chance(one_in)
     }
 
-    /// Makes a syscall and waits for the outcome. Without one it never ends.
+    /// Makes a syscall and waits for its result. Stays pending if no result is delivered.
     async fn ask<T>(&self, syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall) -> T {
         let (done, outcome) = oneshot::channel();
         self.state().syscalls.push(syscall(done));
@@ -135,7 +135,7 @@ impl Net {
         self.ask(|done| Syscall::Sleep(time, done)).await;
     }
 
-    /// A new timestamp.
+    /// Requests a new timestamp from placement, retrying until it gets one.
     pub(super) async fn timestamp(&self) -> u64 {
         loop {
             tokio::select! {
@@ -146,7 +146,7 @@ impl Net {
         }
     }
 
-    /// Whether all keys are in the same region, as far as is known here.
+    /// Returns whether the cached routes place all keys in the same region.
     pub(super) fn are_together<'a>(&self, keys: impl Iterator<Item = &'a str>) -> bool {
         let mut regions = keys.map(|key| {
             let point = Point::At(Bytes::from(key.to_owned()));
@@ -158,7 +158,8 @@ impl Net {
         first.is_some() && regions.all(|region| region == first)
     }
 
-    /// How often the range of a key's region has changed, as far as is known here.
+    /// Returns the cached epoch version of a key's region, which increases whenever its range
+    /// changes.
     pub(super) fn range_version(&self, key: &str) -> Option<u64> {
         let point = Point::At(Bytes::from(key.to_owned()));
         self.state().routes[0]
@@ -166,7 +167,7 @@ impl Net {
             .map(|route| route.epoch.version)
     }
 
-    /// Has a request answered by the leader of a key, however often it has to be sent.
+    /// Sends a request to the leader of a transactional key's region, retrying until the deadline.
     pub(super) async fn call<R>(
         self: &Arc<Net>,
         key: &str,
@@ -179,7 +180,7 @@ impl Net {
             .await
     }
 
-    /// The same for either kind of key.
+    /// Sends a request like `call`, for either a raw or a transactional key.
     pub(super) async fn call_by<R>(
         self: &Arc<Net>,
         asker: Asker,
@@ -241,7 +242,8 @@ impl Net {
         }
     }
 
-    /// One attempt, which the store has to answer within `limit_ms`. Nothing is sent without a known route.
+    /// Makes a single attempt, which the store must answer within `limit_ms`. Sends nothing if no
+    /// route is cached.
     pub(super) async fn call_once<R: Ask + Into<Asked>>(
         self: &Arc<Net>,
         key: &str,
@@ -262,7 +264,7 @@ impl Net {
         })
     }
 
-    /// The same as `call` for a call of a store.
+    /// Sends a request like `call`, on behalf of a store.
     pub(super) async fn call_as(
         self: &Arc<Net>,
         key: &str,
@@ -290,7 +292,7 @@ impl Net {
         answer.ok()
     }
 
-    /// With `limit_ms` the call may end while its command is on its way.
+    /// Sends one attempt. With `limit_ms`, the call may time out while its command is in flight.
     async fn send<R>(
         self: &Arc<Net>,
         target: &Target,
@@ -332,7 +334,7 @@ impl Net {
         }
     }
 
-    /// The same request arrives again, much later; nobody waits for the answer.
+    /// Resends a request after a long delay, and ignores the response.
     fn send_late(self: &Arc<Net>, to: StoreId, mut packet: Packet) {
         let net = Arc::clone(self);
         packet.mark = self.mark();
@@ -345,7 +347,7 @@ impl Net {
         });
     }
 
-    /// Has a task run beside its caller.
+    /// Spawns a task that runs concurrently with its caller.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.state().syscalls.push(Syscall::Spawn(Box::pin(task)));
     }

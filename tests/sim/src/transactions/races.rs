@@ -1,4 +1,4 @@
-//! Races that tellers run on purpose: chance alone meets them too seldom.
+//! Races that tellers provoke deliberately, because they are too rare to occur by chance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,14 @@ use super::teller::{Plan, Teller};
 use super::text;
 use tinykv_isolation::history::{Action, Fate, Transaction, Write};
 
-/// How often a teller reads while it waits for a region to change, and how many times at most.
+/// The interval between a teller's reads while it waits for a region to change, and the maximum
+/// number of such reads.
 const WATCH_INTERVAL: Duration = Duration::from_millis(40);
 const WATCHES_MAX: u32 = 20;
 
 impl Teller {
-    /// Writes behind the readers of a region whenever its leader or range changes, until the bank closes.
+    /// Repeatedly commits a transaction that predates a region's latest reads, each time the
+    /// region's leader or range changes. Runs until the bank closes.
     pub(super) async fn chase_changes(self) {
         let account = &self.accounts[self.net.below(self.accounts.len() as u64) as usize];
         let key = format!("{account}+late");
@@ -28,7 +30,8 @@ impl Teller {
         self.history.on_left();
     }
 
-    /// X1: a transaction that is older than the reads of a former leader commits after them.
+    /// Tests that a transaction that started before a former leader's reads commits after them
+    /// (X1).
     async fn write_behind_readers(&self, key: &str) -> Result<(), GaveUp> {
         let (begun, start) = (self.net.now(), self.net.timestamp().await);
         let before = self.read(key, start).await?;
@@ -41,7 +44,7 @@ impl Teller {
                 need_commit_ts: true,
                 ..pb::GetRequest::default()
             };
-            // One attempt: a second one would tell the next leader of this version.
+            // Do not retry, because a retry would reveal this version to the next leader.
             let answer = self.net.call_once(key, request, None).await;
             let Some(answer) = answer.ok().filter(|it| it.error.is_none()) else {
                 break;
@@ -71,8 +74,8 @@ impl Teller {
         self.commit_at_once(&plan).await
     }
 
-    /// X3: a client with a fast clock ends the reservation of the primary key, and has another one resolved while
-    /// the transaction commits.
+    /// Acts as a client with a fast clock that expires the primary key's pessimistic lock. It then
+    /// resolves the lock on another key while the transaction commits (X3).
     pub(super) async fn lose_reservation(&self, plan: &Plan) -> Result<(), GaveUp> {
         let [primary, other, ..] = &plan.writes[..] else {
             return Ok(());
@@ -98,10 +101,10 @@ impl Teller {
         Ok(())
     }
 
-    /// X3: a transaction reserves a key just before the safe point passes it. Once a resolver has heard that
-    /// the key is not prewritten, it must never be.
+    /// Locks a key pessimistically just before the safe point passes the transaction. Once a
+    /// resolver has found no prewrite on the key, every later prewrite must fail (X3).
     pub(super) async fn reserve_at_the_safe_point(&self) -> Result<(), GaveUp> {
-        // No timestamp that placement gives out has such a logical part.
+        // Placement never allocates a timestamp with this logical part.
         let ago = (1_000 + self.net.below(4_000)) << 18;
         let start = (self.net.timestamp().await - ago) | 1 << 17;
         let key = format!("{}+{start}", self.accounts[0]);

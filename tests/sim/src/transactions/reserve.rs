@@ -1,4 +1,4 @@
-//! The pessimistic locks of a teller.
+//! A teller's pessimistic locks.
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
@@ -8,11 +8,11 @@ use super::teller::{TRIES_MAX, Teller};
 use super::text;
 use tinykv_isolation::jobs::Job;
 
-/// The life of a lock that names a former primary key; all other locks live longer.
+/// The TTL of a lock that names a former primary key. All other locks have longer TTLs.
 pub(super) const STALE_TTL_MS: u64 = 150;
 
 impl Teller {
-    /// Locks a key before it is written. Returns its value, and as of when that was seen.
+    /// Locks a key pessimistically. Returns its value and the timestamp at which it was read.
     pub(super) async fn reserve(
         &self,
         key: &str,
@@ -32,7 +32,7 @@ impl Teller {
             match answer.errors.pop() {
                 None => {
                     let value = (!answer.not_founds[0]).then(|| text(&answer.values[0]));
-                    // Nobody can replace it now, and a reader sees the same.
+                    // The lock prevents overwrites, so an ordinary read must return the same value.
                     let read = self.read(key, for_update).await?;
                     assert_eq!(value, read, "of {key} at {for_update}");
                     self.history.probe("key_reserved");
@@ -58,8 +58,8 @@ impl Teller {
         Err(GaveUp)
     }
 
-    /// Leaves a lock that names a secondary key as its primary, as a client does that chooses another primary
-    /// after a failed statement.
+    /// Leaves a lock that names a secondary key as its primary. A real client does this when it
+    /// chooses a new primary key after a failed statement.
     pub(super) async fn leave_stale_lock(&self, job: &Job, start: u64) -> Result<(), GaveUp> {
         let unused = self.accounts.iter().find(|it| !job.keys.contains(it));
         if let Some((key, former_primary)) = unused.zip(job.keys.get(1)) {
@@ -88,7 +88,7 @@ pub(super) fn lock_request(key: &str, primary: &str, start: u64) -> pb::Pessimis
     }
 }
 
-/// Whether each transaction waits for the next one, from this one, the youngest, to itself.
+/// Returns whether the waits form a cycle that begins with `start`, its youngest transaction.
 fn is_circle(waits: &[pb::WaitForEntry], start: u64) -> bool {
     let next = waits.iter().cycle().skip(1);
     let is_closed = waits

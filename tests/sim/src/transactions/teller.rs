@@ -1,4 +1,5 @@
-//! A teller: moves money between two accounts by a transaction, and dies in the middle now and then.
+//! A teller: a client that transfers money between two accounts in a transaction, and sometimes
+//! crashes midway.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,41 +14,42 @@ use super::text;
 use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
 use tinykv_isolation::jobs::{Job, list};
 
-/// How often a locked key is tried before a transaction gives up.
+/// Maximum number of attempts on a locked key before a transaction gives up.
 pub(super) const TRIES_MAX: u32 = 60;
 
-/// The end of keys that never get a value. Transactions check that they have none.
+/// The suffix of keys that are never written. Transactions check that these keys are absent.
 pub(super) const ABSENT: &str = "+absent";
 
-/// A transaction that is to be committed.
+/// A transaction that is ready to commit.
 pub(super) struct Plan {
     pub(super) number: usize,
     pub(super) start: u64,
-    /// Up to where its keys were seen when it locked them; 0: it did not.
+    /// The latest timestamp at which a key was locked pessimistically, or 0 in an optimistic
+    /// transaction.
     pub(super) for_update: u64,
-    /// The primary key first.
+    /// The transaction's writes, starting with the primary key.
     pub(super) writes: Vec<Write>,
 }
 
-/// What tellers share.
+/// A transactional client. All tellers share the same network, history and accounts.
 pub(super) struct Teller {
     pub(super) net: Arc<Net>,
     pub(super) history: Arc<History>,
     pub(super) accounts: Vec<String>,
 }
 
-/// What became of a lock that was met.
+/// The result of trying to resolve another transaction's lock.
 pub(super) enum Met {
-    /// It is gone, or will be.
+    /// The lock is removed, or will be.
     Resolved,
-    /// Its transaction commits later than the reader reads.
+    /// The lock's transaction will commit after the reader's timestamp.
     Later,
-    /// Its transaction goes on.
+    /// The lock's transaction is still in progress.
     Open,
 }
 
 impl Teller {
-    /// Transfers until the bank closes.
+    /// Runs random transactions and reads until the bank closes.
     pub(super) async fn work(self) {
         while !self.net.is_closing() {
             let _may_have_died = match self.net.below(20) {
@@ -67,7 +69,7 @@ impl Teller {
         self.history.on_left();
     }
 
-    /// Finds out what became of each transaction, and reads all accounts a last time.
+    /// Determines the outcome of each transaction, and reads all accounts a final time.
     pub(super) async fn audit(self, tellers: usize) {
         while self.history.left() < tellers {
             self.net.sleep(Duration::from_millis(50)).await;
@@ -78,7 +80,8 @@ impl Teller {
                 self.history.decided(number, fate, None);
             }
         }
-        // A snapshot that waits for locks may outlive the short history of a seed.
+        // Retry with a new snapshot if necessary: a read that waits for locks may outlast the short
+        // history that a seed retains.
         let (begun, now, found) = 'snapshot: loop {
             let (begun, now) = (self.net.now(), self.net.timestamp().await);
             let mut found = Vec::new();
@@ -101,7 +104,7 @@ impl Teller {
         self.history.on_audited();
     }
 
-    /// Asks what became of a transaction, and ends it if it is open.
+    /// Queries a transaction's outcome, and forces a decision if it is still open.
     pub(super) async fn ask(&self, primary: &str, start: u64) -> Result<Fate, GaveUp> {
         let request = pb::CheckTxnStatusRequest {
             primary_key: Bytes::from(primary.to_owned()),
@@ -122,7 +125,7 @@ impl Teller {
         })
     }
 
-    /// Reads all accounts as they were some time ago.
+    /// Reads all accounts at a timestamp in the past.
     async fn look_back(&self) -> Result<(), GaveUp> {
         let ago_ms = self.net.below(3_000);
         let version = self.net.timestamp().await - (ago_ms << 18);
@@ -133,14 +136,15 @@ impl Teller {
         Ok(())
     }
 
-    /// Brings a timestamp that placement has not given out. The history shows whether a store believed it.
+    /// Reads at a future timestamp that placement has not allocated. The history shows whether a
+    /// store accepted it.
     async fn look_ahead(&self) -> Result<(), GaveUp> {
         const YEAR_MS: u64 = 365 * 24 * 3_600_000;
         let version = self.net.timestamp().await + (YEAR_MS << 18);
         self.read(&self.accounts[0], version).await.map(drop)
     }
 
-    /// Reads accounts as of one moment, and some time later once more.
+    /// Reads all accounts twice at the same timestamp, with a pause in between.
     async fn read_at_length(&self) -> Result<(), GaveUp> {
         let version = self.net.timestamp().await;
         for _ in 0..2 {
@@ -153,7 +157,7 @@ impl Teller {
         Ok(())
     }
 
-    /// Carries out what a workload wants.
+    /// Runs a job as a transaction.
     async fn transact(&self, job: &Job) -> Result<(), GaveUp> {
         let begun = self.net.now();
         let start = self.net.timestamp().await;
@@ -175,7 +179,7 @@ impl Teller {
                 false if job.is_blind => (None, start),
                 false => (self.read(key, start).await?, start),
             };
-            // What was reserved stays so until the end, also if nothing is written.
+            // A pessimistic lock is held until the commit, even if the key is not written.
             let action = job.action(index, before.as_deref(), start);
             if let Some(action) = action.or(is_pessimistic.then_some(Action::Lock)) {
                 let key = key.clone();
@@ -214,7 +218,7 @@ impl Teller {
         }
     }
 
-    /// What a key has at this version.
+    /// Reads a key at `version`, resolving any locks in the way.
     pub(super) async fn read(&self, key: &str, version: u64) -> Result<Option<String>, GaveUp> {
         let mut later = Vec::new();
         for _ in 0..TRIES_MAX {
@@ -249,7 +253,8 @@ impl Teller {
         Err(GaveUp)
     }
 
-    /// Asks the primary key of a lock what became of its transaction, and carries that out.
+    /// Checks the status of a lock's transaction at its primary key, and resolves the lock if the
+    /// transaction is decided.
     pub(super) async fn meet(&self, lock: pb::LockInfo, caller: u64) -> Result<Met, GaveUp> {
         let now = self.net.timestamp().await;
         let is_expired = (lock.lock_version >> 18) + lock.lock_ttl < now >> 18;

@@ -1,4 +1,4 @@
-//! A commit in two phases. Its steps are those of `tinykv-client`.
+//! Two-phase commit, driven by the steps of `tinykv-client`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::net::GaveUp;
 use super::teller::{Plan, Teller};
 use tinykv_isolation::history::{Fate, Write};
 
-/// How long a teller stalls that has lost an answer: longer than most seeds keep their history.
+/// The duration of a teller's stall after a lost response. It exceeds the history retention of most
+/// seeds.
 const STALL_MS: Range<u64> = 3_000..6_000;
 
 impl Teller {
@@ -49,7 +50,8 @@ impl Teller {
         }
     }
 
-    /// Clients lock all keys at the same time, so the primary may be the last, and late.
+    /// Prewrites each key, sometimes in reverse order. Real clients lock all keys concurrently, so
+    /// the primary key may be locked last and late.
     async fn lock_each(&self, plan: &Plan) -> Result<(), GaveUp> {
         let mut order: Vec<&Write> = plan.writes.iter().collect();
         if self.net.chance(2) {
@@ -69,13 +71,13 @@ impl Teller {
         plan: &Plan,
         at: u64,
     ) -> Result<Result<Timestamp, Refusal>, GaveUp> {
-        // Readers push the lock beyond this timestamp meanwhile.
+        // A stall lets readers push the lock's minimum commit timestamp beyond this one.
         self.maybe_stall(4, 0..200).await;
         self.live_on()?;
         let primary = &plan.writes[0].key;
         let request = commit_of(plan.start, at, primary);
         let mut answer = self.net.call(primary, request.clone()).await?;
-        // The answer is lost, and the request is sent again.
+        // Simulate a lost response by resending the request.
         if self.maybe_stall(12, STALL_MS).await {
             answer = self.net.call(primary, request).await?;
         }
@@ -101,7 +103,7 @@ impl Teller {
         Ok(())
     }
 
-    /// Whether the teller has stalled, which it does once in so many times.
+    /// Stalls with a probability of one in `one_in`, and returns whether it did.
     async fn maybe_stall(&self, one_in: u64, ms: Range<u64>) -> bool {
         let stalls = self.net.chance(one_in);
         if stalls {

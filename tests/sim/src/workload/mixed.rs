@@ -1,4 +1,5 @@
-//! Dice: each client draws each operation anew, with weights that the seed has drawn.
+//! A random workload. Each client chooses every operation independently, with weights that depend
+//! on the seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tinykv_checker::{Action, Operation};
 use super::super::report::Report;
 use super::{BEHIND_REGISTERS, Keys, Seen, Wanted, Workload};
 
-/// Kinds of operations, and how often each is drawn at most.
+/// The kinds of operations, each with its maximum weight.
 const KINDS: [(Kind, u64); 10] = [
     (Kind::Get, 8),
     (Kind::Put, 6),
@@ -40,11 +41,11 @@ enum Kind {
     Together,
 }
 
-/// The generator.
+/// The generator of the random workload.
 pub(super) struct Mixed {
     keys: Keys,
     all: Vec<String>,
-    /// Each kind as often as its weight.
+    /// The kinds to choose from, each repeated according to its weight.
     lots: Vec<Kind>,
     /// Longest pause between two operations, in milliseconds.
     pause_ms_max: u64,
@@ -83,7 +84,7 @@ impl Mixed {
         from(self)[index].clone()
     }
 
-    /// Some of the registers or of all keys, in any order.
+    /// Picks two to four random keys, from the registers or from all keys.
     fn some(&mut self, from: fn(&Mixed) -> &[String]) -> Vec<String> {
         let count = self.random.between(2, 4);
         (0..count).map(|_| self.pick(from)).collect()
@@ -108,7 +109,7 @@ impl Mixed {
     }
 
     fn scan(&mut self) -> Wanted {
-        // A bound, or none.
+        // Each bound is a key, or empty for an unbounded scan.
         let one = self.pick(|this| &this.all);
         let other = self.pick(|this| &this.all);
         let (from, upto) = (one.clone().min(other.clone()), one.max(other));

@@ -1,5 +1,5 @@
-//! Scripts: phases follow each other, all clients go through them together, and in each a client
-//! plays a part of several steps that build on what the steps before have brought.
+//! A scripted workload. All clients move through a sequence of phases together. In each phase, a
+//! client runs a script whose steps depend on the results of earlier ones.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,77 +12,77 @@ use tinykv_checker::{Action, Operation, Outcome, Value};
 use super::super::report::Report;
 use super::{Keys, Wanted, Workload, write_to};
 
-/// Phases drawn ahead; far more than a run has time for.
+/// Number of phases generated in advance, far more than a run has time for.
 const PHASES: usize = 100;
 
-/// What an account holds before anybody has touched it.
+/// The initial balance of an account.
 const FIRST_BALANCE: i64 = 100;
 
-/// Notes on the board at most; older ones go unread.
+/// Maximum number of notes on the board. Older notes are dropped unread.
 const BOARD_MAX: usize = 8;
 
-/// What all clients do for a while.
+/// The activity of all clients for a period of time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Amounts move between accounts, each side by a compare-and-swap.
+    /// Clients transfer amounts between accounts, with one compare-and-swap per side.
     Transfers,
-    /// What one client has written, another reads.
+    /// Each client reads keys that another client has written.
     ReadElsewhere,
-    /// Everybody works on one key.
+    /// All clients access the same key.
     HotKey(String),
-    /// Keys one after the other: batches and scans that march through the key space.
+    /// Batches and scans advance through the key space in order.
     March,
-    /// Nobody does anything: groups have nothing to agree on.
+    /// All clients pause, so the Raft groups are idle.
     Idle,
-    /// Everybody at once, without a pause.
+    /// All clients send requests without pausing.
     Burst,
 }
 
-/// The generator.
+/// The generator of the scripted workload.
 pub(super) struct Scripted {
     keys: Keys,
     all: Vec<String>,
-    /// What comes until when after the beginning.
+    /// The phases, each with its end time relative to `begin`.
     phases: Vec<(Duration, Phase)>,
-    /// When the first client began.
+    /// The time at which the first client began.
     begin: Option<Duration>,
     actors: Vec<Actor>,
-    /// Who has just written what where.
+    /// Recent writes that other clients can read back.
     board: VecDeque<Note>,
-    /// Clients at work on the hot key.
+    /// The clients with an operation in flight on the hot key.
     at_hot_key: BTreeSet<usize>,
     tags: u64,
 }
 
-/// Something for others to read.
+/// A recently written key and its writer.
 #[derive(Debug)]
 struct Note {
     key: String,
     writer: usize,
 }
 
-/// A client and its part.
+/// A client's position in its script.
 struct Actor {
     random: Prng,
     part: Part,
-    /// Where it is on its march.
+    /// The index of the client's next register in the `March` phase.
     at: usize,
-    /// It has slept through a phase, and what it does now is the first thing after.
+    /// Whether the current operation is the client's first after an idle phase.
     slept: bool,
 }
 
-/// What a client is in the middle of.
+/// The script that a client is running.
 #[derive(Debug)]
 enum Part {
     Nothing,
-    /// A transfer: what is still to be done.
+    /// A transfer, with its remaining steps.
     Transfer(Transfer),
-    /// It writes for others.
+    /// A write for another client to read.
     Writing(String),
-    /// It reads what another wrote.
+    /// A read of another client's write.
     Reading,
     Hot,
-    /// A batch was written from here on; next it is scanned.
+    /// A batch write starting at this register, which a scan will follow.
     Marched(usize),
 }
 
@@ -91,9 +91,9 @@ struct Transfer {
     from: String,
     to: String,
     amount: i64,
-    /// The first half is done.
+    /// Whether the amount has been withdrawn from the source account.
     taken: bool,
-    /// What the account at hand was read to hold.
+    /// The value read from the current account, once it has been read.
     read: Option<Option<Value>>,
     tries_left: u32,
 }
@@ -138,7 +138,7 @@ impl Scripted {
         }
     }
 
-    /// The phase, and how long it lasts from now on.
+    /// Returns the current phase and its remaining duration.
     fn phase(&mut self, now: Duration) -> (Phase, Duration) {
         let played = now.saturating_sub(*self.begin.get_or_insert(now));
         let current = self.phases.iter().find(|(until, _)| played < *until);
@@ -161,7 +161,8 @@ impl Scripted {
             .unwrap_or_default()
     }
 
-    /// The next step of a transfer: read an account, or change what was read.
+    /// Returns the next step of a transfer: a read of an account, or a compare-and-swap on the
+    /// value read.
     fn transfer(&mut self, client: usize, transfer: &Transfer) -> Wanted {
         let account = match transfer.taken {
             true => &transfer.to,
@@ -191,7 +192,7 @@ impl Scripted {
         }
     }
 
-    /// Something to read that another has written, or something to write for others.
+    /// Returns a read of a key that another client has written, or else a write for others to read.
     fn read_elsewhere(&mut self, client: usize) -> Wanted {
         let note = self.board.iter().position(|note| note.writer != client);
         if let Some(note) = note.and_then(|at| self.board.remove(at)) {
@@ -217,7 +218,7 @@ impl Scripted {
         }
     }
 
-    /// A batch of neighbours, or, when one was written, a scan over what lies there.
+    /// Returns a batch write of adjacent registers, or a scan of the batch that was just written.
     fn march(&mut self, client: usize) -> Wanted {
         let registers = self.keys.registers.clone();
         if let Part::Marched(at) = self.actors[client].part {
@@ -254,7 +255,7 @@ impl Scripted {
         }
     }
 
-    /// A step of a transfer has come to something.
+    /// Advances a transfer with the result of its last step.
     fn on_transfer(transfer: Transfer, operation: &Operation, report: &mut Report) -> Part {
         let mut transfer = transfer;
         match &operation.outcome {
@@ -282,7 +283,7 @@ impl Workload for Scripted {
         let (phase, _) = self.phase(now);
         let part = std::mem::replace(&mut self.actors[client].part, Part::Nothing);
         match (phase, part) {
-            // What was begun is brought to an end, whatever the phase.
+            // A transfer in progress is completed even if the phase has changed.
             (_, Part::Transfer(transfer)) => {
                 let wanted = self.transfer(client, &transfer);
                 self.actors[client].part = Part::Transfer(transfer);
@@ -364,7 +365,8 @@ impl Workload for Scripted {
     }
 }
 
-/// What a value says that the account holds. Others than transfers write there, too.
+/// Parses an account's balance. Other operations also write these keys, and their values count as
+/// the initial balance.
 fn balance(held: Option<&Value>) -> i64 {
     let amount = held.and_then(|value| value.split_once('@')?.0.parse().ok());
     amount.unwrap_or(FIRST_BALANCE)

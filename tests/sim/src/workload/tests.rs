@@ -1,4 +1,5 @@
-//! Both generators want everything there is, use each value once, and keep keys what they are.
+//! Tests that both generators produce all their kinds of operations, use each value once, and
+//! respect each key's type.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::{Keys, Wanted, Workload};
 
 const CLIENTS: usize = 3;
 
-/// What a generator wants in so many steps of a run in which nothing is ever answered.
+/// Returns the first `steps` operations of a generator, in a run where no request is answered.
 fn wanted(workload: &mut dyn Workload, steps: u64) -> Vec<Wanted> {
     let mut report = Report::default();
     let mut now = Duration::ZERO;

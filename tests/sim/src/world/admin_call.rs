@@ -1,4 +1,4 @@
-//! What administrators ask placement for: empty a store, keep it from leading, spread the regions.
+//! Administrators' requests to placement: drain a store, evict its leaders, or scatter the regions.
 
 use tinykv_placement::state::{State, StoreLife};
 use tinykv_proto::placement::{
@@ -12,7 +12,7 @@ use super::super::placement::Question;
 use super::World;
 
 impl World {
-    /// Asks the leader of placement, if there is one.
+    /// Sends the request to placement's leader. Returns `false` if there is no leader.
     pub(super) fn call_as_admin(&mut self, call: AdminCall, store: usize) -> bool {
         let serving = self.serving_member().and_then(|id| self.member_index(id));
         let Some(member) = serving.map(|index| &self.members[index]) else {
@@ -33,7 +33,7 @@ impl World {
     }
 }
 
-/// Empties a store, unless one is being emptied: that may stay.
+/// Builds a request that drains `store`, or that cancels the drain in progress if there is one.
 fn drain(state: &State, store: StoreId) -> Question {
     let mut stores = state.stores().values();
     let leaving = stores.find(|store| store.life == StoreLife::Leaving);
@@ -48,7 +48,7 @@ fn drain(state: &State, store: StoreId) -> Question {
     })
 }
 
-/// Keeps a store from leading, or lets it lead again.
+/// Builds a request that toggles leader eviction for `store`.
 fn evict_leaders(state: &State, store: StoreId) -> Question {
     let eviction = match state.evicted().contains(&store) {
         true => Eviction::End,

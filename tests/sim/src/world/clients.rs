@@ -1,4 +1,4 @@
-//! Clients begin operations, ask stores and are answered.
+//! Starts the clients' operations, and delivers their requests and responses.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// A store's answer arrives.
+    /// Delivers a store's response to its client.
     pub(super) fn on_answer(&mut self, packet: &Packet) {
         let Mark {
             client, attempt, ..
@@ -92,7 +92,7 @@ impl World {
         self.next(client, next);
     }
 
-    /// A client's connection to a store broke.
+    /// Notifies a client that its connection to a store broke.
     pub(super) fn on_broken(&mut self, client: usize, attempt: u64, sent: bool) {
         if self.is_bank(client) {
             let cause = "it broke".to_owned();
@@ -102,7 +102,7 @@ impl World {
         self.next(client, next);
     }
 
-    /// A client wanted to be reminded.
+    /// Fires a client's timer.
     pub(super) fn on_reminder(&mut self, client: usize, attempt: u64) {
         if self.is_bank(client) {
             return self.at_bank(|bank| bank.on_time(attempt));
@@ -111,7 +111,8 @@ impl World {
         self.next(client, next);
     }
 
-    /// Nothing listens where a request arrives. A machine that is down may not even say so.
+    /// Refuses a connection to a stopped store. The client may get no response at all, as from a
+    /// machine that is down.
     pub(super) fn refuse_connection(&mut self, at: StoreId, mark: Mark) {
         let Mark {
             client, attempt, ..
@@ -130,7 +131,7 @@ impl World {
         }
     }
 
-    /// A process is gone, and with it the connections of clients that wait for its answers.
+    /// Breaks the connections of the clients that are waiting for a stopped process.
     pub(super) fn break_connections(&mut self, at: StoreId) {
         for client in 0..self.clients.len() {
             let is_cut = self.context.network.is_cut(at.0, client_address(client));
@@ -148,8 +149,8 @@ impl World {
         }
     }
 
-    /// With placement clients ask it. Without they know who holds what; what they know may be
-    /// outdated when they use it.
+    /// Looks up a key's region for a client, through placement if there is one. Otherwise the
+    /// simulator supplies the current route, which may be stale by the time it is used.
     pub(super) fn locate(&mut self, client: usize, attempt: u64, key: Bytes) {
         if !self.members.is_empty() {
             return self.ask_to_locate(client, attempt, key);
@@ -159,7 +160,7 @@ impl World {
         self.next(client, next);
     }
 
-    /// The newest region that holds a key, and who leads there.
+    /// Returns the newest region that satisfies `holds`, and its leader.
     pub(super) fn omniscience(
         &self,
         holds: impl Fn(&Region) -> bool,

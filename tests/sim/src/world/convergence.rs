@@ -1,4 +1,4 @@
-//! The faults are over: within bounded time the cluster is whole again.
+//! The liveness phase: after all faults are healed, the cluster must converge within bounded time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use super::super::network::Weather;
 use super::super::transactions::Bank;
 use super::World;
 
-/// A healed cluster accepts writes in every region and all replicas agree within this time.
+/// Time limit for a healed cluster to accept writes in every region, and for all replicas to agree.
 pub(super) const LIVENESS_LIMIT: Duration = Duration::from_secs(15);
-/// How long the world waits before it looks at the healed cluster again.
+/// The interval between convergence checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The liveness phase.
+/// The progress of the liveness phase.
 #[derive(Debug)]
 pub(super) struct Healed {
     until: Duration,
-    /// Keys that are still to be written once more.
+    /// Keys that still need a final write.
     pub(super) unwritten: Vec<String>,
-    /// Keys that are still to be read a last time.
+    /// Keys that still need a final read.
     pub(super) unread: Vec<String>,
-    /// A scan over all keys has come to its end.
+    /// Whether a scan of all keys has completed.
     pub(super) is_scanned: bool,
     is_whole: bool,
 }
@@ -38,7 +38,7 @@ impl Healed {
 }
 
 impl World {
-    /// Everything is mended, and the cluster has to become whole again.
+    /// Heals all faults and starts the liveness phase.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.context.trace(format_args!("healed"));
         self.context.network.heal(Some(Weather::FAIR));
@@ -51,7 +51,7 @@ impl World {
         }
         self.healed = Some(Healed {
             until: self.context.now() + LIVENESS_LIMIT,
-            // The others stay as the faults left them, and are compared so.
+            // Write only every other key, so that the rest are compared as the faults left them.
             unwritten: self.keys.iter().step_by(2).cloned().collect(),
             unread: self.keys.clone(),
             is_scanned: false,
@@ -71,7 +71,8 @@ impl World {
         Ok(())
     }
 
-    /// Is the cluster whole? If not, and time is not up, look again later.
+    /// Checks whether the cluster has converged. If not, schedules another check, or fails once the
+    /// time limit has passed.
     pub(super) fn look(&mut self) -> Result<(), String> {
         let now = self.context.now();
         let problem = self.problem();
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    /// What is not as it should be at a quiet point.
+    /// Returns the first reason that the cluster has not converged, if any.
     fn problem(&self) -> Option<String> {
         let healed = self.healed.as_ref()?;
         if let Some(key) = healed.unwritten.first() {
@@ -128,10 +129,10 @@ impl World {
         torn.or_else(|| regions.keys().find_map(|group| self.difference(*group)))
     }
 
-    /// Moves that were under way are brought to their end.
+    /// Advances the peer moves that are still in progress.
     fn finish_moves(&mut self) {
         if !self.members.is_empty() {
-            // Placement does.
+            // Placement completes the moves itself.
             return;
         }
         let is_learner = |region: &Region| {
@@ -155,8 +156,9 @@ impl World {
         }
     }
 
-    /// A damaged peer whose region was never installed knows nobody it could ask whether it is still
-    /// wanted. Where there is placement it asks that; elsewhere the world says so.
+    /// Reports the current region to each damaged, uninitialized peer, in clusters without
+    /// placement. Such a peer knows no other peer that could confirm its membership, and would
+    /// normally ask placement.
     fn tell_lost_peers(&mut self) {
         if !self.members.is_empty() {
             return;
@@ -181,7 +183,7 @@ impl World {
         }
     }
 
-    /// M7: who is no member of the newest region is gone.
+    /// Reports a peer that still exists although it is not a member of the newest region (M7).
     fn ghost(&self, regions: &BTreeMap<GroupId, Region>) -> Option<String> {
         for store in &self.stores {
             let Some(running) = &store.host.running else {
@@ -208,7 +210,7 @@ impl World {
         None
     }
 
-    /// What the replicas of a group do not agree on.
+    /// Describes a difference between the replicas of a group, if there is one.
     fn difference(&self, group: GroupId) -> Option<String> {
         let Some(leader) = self.leader(group) else {
             return Some(format!("group {group} has no leader"));
@@ -242,7 +244,7 @@ impl World {
     }
 }
 
-/// M1: the newest regions cover every key exactly once.
+/// Reports a key range that the newest regions do not cover exactly once (M1).
 fn gap_or_overlap(regions: &BTreeMap<GroupId, Region>) -> Option<String> {
     let mut sorted: Vec<&Region> = regions.values().collect();
     sorted.sort_by_key(|region| region.start.clone());

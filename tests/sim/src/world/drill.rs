@@ -1,7 +1,7 @@
-//! A2: the cluster gets around a disk that hangs or crawls, within bounded time.
+//! Checks that the cluster recovers from a hung or very slow disk within bounded time (A2).
 //!
-//! A bound on time holds only while nothing else is wrong. So some seeds have no other fault, three stores,
-//! and clients that write all keys in turn.
+//! The time bound holds only in the absence of other faults. Some seeds are therefore drills: they
+//! have three stores, no other fault, and clients that write all keys in turn.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,23 +17,23 @@ use super::World;
 /// One seed in this many is a drill.
 const SEEDS_PER_DRILL: u64 = 50;
 
-/// The pause of a client between two writes.
+/// A client's pause between two writes.
 pub(super) const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Time between two looks at the cluster.
+/// The interval between checks of the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A write has normal latency if it takes less. Every crawling disk is slower.
+/// The upper bound on normal write latency. A sync on a slow disk always takes longer.
 const LATENCY_MAX: Duration = Duration::from_millis(100);
 
-/// Writes succeed again within this time after the disk of a store has begun to hang.
+/// Time limit for writes to succeed again after a store's disk starts to hang.
 const HANG_LIMIT: Duration = Duration::from_secs(3);
 
-/// Latency is normal again within this time after a disk has begun to crawl. It holds for the leader of
-/// placement, too, which writes too seldom to notice a hang at once.
+/// Time limit for latency to return to normal after a disk becomes slow. It also applies to a hung
+/// disk on placement's leader, which writes too rarely to detect the hang immediately.
 const CRAWL_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long the cluster is watched after the limit.
+/// The length of the observation period after the time limit.
 const WATCH_TIME: Duration = Duration::from_secs(2);
 
 /// The disks that become slow.
@@ -44,25 +44,25 @@ enum Victim {
     All,
 }
 
-/// See the module.
+/// The state of a slow-disk drill.
 #[derive(Debug)]
 pub(super) struct Drill {
     victim: Victim,
-    /// The time of a sync; `None` if it hangs.
+    /// The duration of a sync on the slow disk, or `None` if the disk hangs.
     crawl: Option<Duration>,
-    /// The process whose disk is slow, and when the cluster has to be past it.
+    /// The process with the slow disk, and the deadline for the cluster to recover.
     struck: Option<(StoreId, Duration)>,
-    /// Counts the writes.
+    /// Number of writes begun.
     writes: usize,
-    /// When each client began its present write.
+    /// The start time of each client's current write.
     begun: BTreeMap<usize, Duration>,
-    /// Writes that began after the limit: all, and those that failed or were slow.
+    /// Number of writes that began after the deadline. `bad` counts those that failed or were slow.
     judged: u32,
     bad: u32,
 }
 
 impl Drill {
-    /// Returns the drill of a seed, if it is one.
+    /// Returns the seed's drill, or `None` if the seed is not a drill.
     pub(super) fn draw(seed: u64, setup: &Setup, random: &mut Prng) -> Option<Drill> {
         if seed % SEEDS_PER_DRILL != 10 || !setup.allows("slow_disk") {
             return None;
@@ -113,7 +113,8 @@ impl Drill {
 }
 
 impl World {
-    /// Strikes when the cluster is ready, checks it from then on, and ends the faults when all is seen.
+    /// Advances the drill. Injects the fault once the cluster is ready, checks the cluster from
+    /// then on, and ends the safety phase after the observation period.
     pub(super) fn step_drill(&mut self) -> Result<(), String> {
         let mut drill = self.drill.take().expect("the seed is a drill");
         let is_over = match drill.struck {
@@ -147,7 +148,8 @@ impl World {
         let victim = match drill.victim {
             Victim::PlacementLeader => self.serving_member()?,
             Victim::Store | Victim::All => {
-                // A disk can hang only once it is written to, so the next write has to meet it.
+                // A hang takes effect only on a write, so choose the store that serves the next
+                // write.
                 let key = &self.keys[(drill.writes + 1) % self.keys.len()];
                 let (group, _) = regions.iter().find(|(_, it)| it.contains(key.as_bytes()))?;
                 self.stores[self.leader(*group)?].host.id
@@ -169,7 +171,7 @@ impl World {
         Some((victim, self.context.now() + limit))
     }
 
-    /// Returns whether the drill is over.
+    /// Checks the cluster against the drill's limits, and returns whether the drill is over.
     fn check_drill(
         &mut self,
         drill: &Drill,
@@ -191,7 +193,8 @@ impl World {
         } else if now >= limit && self.host(victim).leads() {
             return Err(format!("A2: {victim} still leads, with a stalled disk"));
         } else if is_over {
-            // A client may still have to learn a route, or meet a transfer that balances leaders.
+            // Tolerate some bad writes: a client may still have a stale route, or run into a
+            // transfer that balances leaders.
             if drill.judged == 0 || drill.bad * 5 > drill.judged {
                 let Drill { bad, judged, .. } = drill;
                 return Err(format!("A2: {bad} of {judged} writes failed or were slow"));

@@ -1,4 +1,4 @@
-//! Faults, as the plan of the seed has them.
+//! Injects the faults that the seed's plan generates.
 
 use tinykv_env::CrashMode;
 use tinykv_raft::{GroupId, LeaderPriority};
@@ -33,10 +33,10 @@ impl World {
         }
     }
 
-    /// Whether it had anything to strike.
+    /// Injects a fault, and returns whether it had a target.
     fn strike(&mut self, fault: Fault) -> bool {
         let addresses = self.addresses();
-        // Members may have left since the fault was drawn.
+        // Members may have left since the fault was generated.
         let address = |process: usize| addresses[process % addresses.len()];
         match fault {
             Fault::Partition(cut) => self.partition(cut, &addresses),
@@ -137,7 +137,8 @@ impl World {
         }
     }
 
-    /// The time of its reluctance is over. It led nothing by then, or only what nobody else could.
+    /// Restores a process's normal leader priority. By then it should lead only the groups that no
+    /// other process can lead.
     pub(super) fn become_willing(&mut self, at: StoreId) {
         let (host, context) = self.host_and_context(at);
         if host.is_running() && !host.leads() {
@@ -146,8 +147,8 @@ impl World {
         host.set_leader_priority(context, LeaderPriority::Normal);
     }
 
-    /// Whether the disk of a process may break its word: a majority of every region has to keep
-    /// its own.
+    /// Returns whether a process's disk may lose acknowledged data. A majority of every region must
+    /// keep its data.
     fn may_hurt(&mut self, at: StoreId) -> bool {
         if self.member_index(at).is_some() {
             return self.may_hurt_member(at);
@@ -166,8 +167,8 @@ impl World {
         !hurt && is_safe
     }
 
-    /// Whether a peer will be called damaged when it is called, because damage of the log may have taken
-    /// all there was of it.
+    /// Returns whether log damage may have erased a peer entirely. Such a peer is marked as damaged
+    /// when it is next contacted.
     fn may_be_lost(&self, group: GroupId, peer: &Peer) -> bool {
         let store = self.stores.iter().find(|it| it.host.id == peer.store);
         store.is_some_and(|store| {
@@ -177,7 +178,7 @@ impl World {
         })
     }
 
-    /// Whether acknowledged data of a store may be lost, or it is down.
+    /// Returns whether any store is down or may have lost acknowledged data.
     pub(super) fn is_anyone_hurt(&self) -> bool {
         self.stores.iter().any(|store| store.host.is_hurt())
     }

@@ -1,4 +1,4 @@
-//! The first regions, and ids where no placement hands them out.
+//! Bootstraps the cluster's first regions, and allocates ids in clusters without placement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use super::super::placement::Question;
 use super::super::store::{FIRST_STORE, address, store_id};
 use super::World;
 
-/// How often whoever founds the cluster looks, and how long it waits for an answer.
+/// The bootstrap's polling interval, and the timeout after which it resends a command.
 const FOUND_INTERVAL: Duration = Duration::from_millis(10);
 const TELL_AGAIN: Duration = Duration::from_millis(500);
 /// Ids reserved for stores and the first regions.
 const FOUNDING_IDS: u32 = 256;
 
-/// Peers of a region at the beginning.
+/// The initial number of peers of a region.
 const PEERS: usize = 3;
 
-/// Ids that nobody had before.
+/// An allocator of unique ids.
 #[derive(Debug)]
 pub(super) struct Ids {
     last: u64,
@@ -41,16 +41,16 @@ impl Ids {
     }
 }
 
-/// How far the founding of the cluster has come.
+/// The progress of the cluster's bootstrap.
 #[derive(Debug)]
 pub(super) struct Founding {
-    /// What is to be told to placement, the next at the end.
+    /// The commands still to be sent to placement, in reverse order.
     commands: Vec<Command>,
-    /// When the last of them was told.
+    /// The time at which the current command was last sent.
     told_at: Option<Duration>,
     regions: Vec<Region>,
     is_done: bool,
-    /// What the weather will be.
+    /// The network conditions that apply after the bootstrap.
     weather: Weather,
 }
 
@@ -71,7 +71,7 @@ impl Founding {
 }
 
 impl World {
-    /// Starts everybody, and founds the cluster.
+    /// Starts all processes and begins the bootstrap.
     pub(super) fn found(&mut self) -> Result<(), String> {
         for at in self.addresses() {
             self.start(at)?;
@@ -87,12 +87,12 @@ impl World {
         Ok(())
     }
 
-    /// What placement has to hear, last things first.
+    /// Prepares the bootstrap commands for placement, in reverse order.
     fn plan_founding(&mut self) -> Result<(), String> {
         let stores: Vec<StoreId> = self.store_ids().collect();
         let first = stores[0];
-        // Either as a store founds a cluster, and placement adds the other peers; or as it is
-        // after that.
+        // Start either with one peer per region, as a real store does, and let placement add the
+        // others, or with all peers already in place.
         let alone = self.context.random.chance(2);
         let holders: Vec<StoreId> = match alone {
             true => vec![first],
@@ -107,7 +107,7 @@ impl World {
             })
             .collect();
         for region in &mut regions {
-            // Each further peer was added and promoted.
+            // Each additional peer counts as one addition and one promotion.
             region.epoch.conf_ver += 2 * (region.peers.len() as u64 - 1);
         }
         self.founding.regions = regions;
@@ -137,7 +137,7 @@ impl World {
         self.context.invariants.placement.on_ids(reserved)
     }
 
-    /// Tells placement the next thing, and again if it does not answer.
+    /// Sends the next bootstrap command to placement, or resends it after a timeout.
     pub(super) fn go_on_founding(&mut self) {
         let now = self.context.now();
         let Some(command) = self.founding.commands.last().cloned() else {
@@ -155,7 +155,7 @@ impl World {
         self.context.schedule.after(FOUND_INTERVAL, SimEvent::Found);
     }
 
-    /// Placement answers whoever founds the cluster.
+    /// Handles placement's response to a bootstrap command.
     pub(super) fn on_founding_reply(&mut self, reply: &Applied) -> Result<(), String> {
         if let Applied::Refused(refusal) = reply {
             return Err(format!("the cluster cannot be founded: {refusal}"));
@@ -172,7 +172,7 @@ impl World {
         Ok(())
     }
 
-    /// The first regions are born, clients begin, and so do faults.
+    /// Creates the first regions, and starts the clients and the faults.
     fn begin_life(&mut self) {
         self.founding.is_done = true;
         self.safety_until = self.context.now() + self.setup.safety_phase();
@@ -197,11 +197,11 @@ impl World {
         }
     }
 
-    /// All peers of a region come to life, each on its store.
+    /// Creates each peer of a region on its store.
     fn give_birth(&mut self, region: &Region) {
         let state = RegionState {
             region: region.clone(),
-            // One peer alone acknowledges nothing until placement has given it others.
+            // A lone peer acknowledges no writes until placement has added the others.
             open: region.peers.len() == PEERS,
             machine: Bytes::new(),
             ..RegionState::default()
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// All regions there are at first, with a voter on each of the stores.
+    /// Returns the initial regions, each with a voter on each of `stores`.
     fn first_regions(&mut self, stores: &[StoreId]) -> Vec<Region> {
         let count = self.size.first_regions;
         let mut bounds = vec![Bytes::new()];

@@ -1,5 +1,5 @@
-//! Members of placement come and go while everything else happens: somebody at a terminal adds one and
-//! starts its process, or removes one, whose process then ends by itself.
+//! Changes placement's membership concurrently with the workload and faults. An administrator adds
+//! a member and starts its process, or removes a member, whose process then exits by itself.
 
 use std::time::Duration;
 
@@ -15,23 +15,24 @@ use super::super::host::Host;
 use super::super::placement::{GROUP, Member, Question, url_of};
 use super::{World, index_of};
 
-/// More would make every entry slower and nothing rarer.
+/// Maximum number of members. More would slow down every entry without reaching any rarer case.
 const MEMBERS_MAX: usize = 5;
-/// How often a process that is to join asks, and whoever added it makes sure that it was added.
+/// The retry interval for a new process's join request, and for the administrator's request to add
+/// it.
 const KNOCK_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A process that was started to join, and has no id yet.
+/// A process that is joining the placement group and has no id yet.
 #[derive(Debug)]
 pub(super) struct Newcomer {
     name: String,
-    /// Whether whoever adds it was told that it is added.
+    /// Whether placement has acknowledged the request to add this process.
     is_invited: bool,
-    /// Whether it became a member, or was told for good that it cannot.
+    /// Whether the process has become a member or was permanently rejected.
     is_done: bool,
 }
 
 impl World {
-    /// Members whose processes have not ended for good.
+    /// Returns the members whose processes have not exited permanently.
     pub(super) fn living_members(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.has_left)
     }
@@ -40,8 +41,8 @@ impl World {
         self.members.iter().position(|it| it.host.id == id)
     }
 
-    /// Everybody is told by their settings who the members are: they came and went, and somebody may
-    /// have slept through all of it.
+    /// Gives all stores and clients the current member list, as their settings would. Some of them
+    /// may have missed every membership change.
     pub(super) fn tell_contacts(&mut self) {
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         for store in &mut self.stores {
@@ -52,7 +53,7 @@ impl World {
         }
     }
 
-    /// Another member is added, unless one is being added or there are enough.
+    /// Starts adding a member, unless one is being added or the group is full.
     pub(super) fn add_member(&mut self) -> bool {
         let is_busy = self.newcomers.iter().any(|it| !it.is_done);
         if self.members.is_empty() || is_busy || self.living_members().count() >= MEMBERS_MAX {
@@ -69,8 +70,8 @@ impl World {
         true
     }
 
-    /// A process that is to join asks whom it joins. Whoever added it adds it again, as long as nobody
-    /// says that this was done.
+    /// Sends a new process's join request. Also resends the administrator's request to add the
+    /// process, until placement acknowledges it.
     pub(super) fn knock(&mut self, newcomer: usize) {
         let known = &self.newcomers[newcomer];
         if known.is_done {
@@ -96,7 +97,7 @@ impl World {
         }
     }
 
-    /// Whoever added a member is told what came of it.
+    /// Handles placement's response to a request to add a member.
     pub(super) fn on_members_changed(
         &mut self,
         call: u64,
@@ -108,7 +109,7 @@ impl World {
         }
     }
 
-    /// A process that is to join is told whom it joins: from now on it is a member.
+    /// Handles a join response, and starts the process as a member if it was accepted.
     pub(super) fn on_joined(
         &mut self,
         newcomer: usize,
@@ -119,7 +120,7 @@ impl World {
             return Ok(());
         }
         if !response.refusal.is_empty() {
-            // Removed before it came, if it had been added.
+            // If the member had been added, it was removed again before it could join.
             known.is_done = known.is_invited;
             return Ok(());
         }
@@ -134,8 +135,8 @@ impl World {
         self.start(id)
     }
 
-    /// A member is to leave: one whose disk broke its word if there is one, for nobody else can be
-    /// spared then.
+    /// Requests the removal of a member. Chooses a member with a damaged disk if there is one,
+    /// because the group then cannot spare any other.
     pub(super) fn remove_member(&mut self) -> bool {
         let Some(leader) = self.serving_member() else {
             return false;
@@ -152,7 +153,8 @@ impl World {
             .trace(format_args!("member {leaves} is to leave"));
         let remove = request(Change::Remove(leaves.0));
         self.context.ask(Asker::Operator, leader, 0, remove);
-        // R11: a member may start again between the record of the removal and the change of the group.
+        // R11: a member may restart after the removal is recorded but before the Raft group
+        // changes.
         for member in [leader, leaves] {
             if self.setup.allows("crash_at_io") && self.context.random.chance(2) {
                 let ios = self.context.random.between(1, 8);
@@ -163,7 +165,7 @@ impl World {
         true
     }
 
-    /// A process that found that it may not take part is gone.
+    /// Stops a process that has learned that it may not participate.
     pub(super) fn let_leave(&mut self, at: StoreId) {
         let has_left = match self.member_index(at) {
             Some(index) => self.members[index].has_left,
@@ -174,7 +176,7 @@ impl World {
         }
     }
 
-    /// Whether the group has all the members that it is to have, and no other.
+    /// Returns whether the Raft group's peers are exactly the intended members.
     fn is_settled(&self, state: &State, region: &Region) -> bool {
         let voters = region.peers.iter();
         let votes = |peer: &tinykv_replica::Peer| peer.role == PeerRole::Voter;
@@ -186,8 +188,8 @@ impl World {
         are_in && registered.all(|peer| peer.is_some_and(|peer| votes(&peer)))
     }
 
-    /// Whether the disk of a member may break its word: the others have to be able to do without it, and
-    /// nobody else may be about to leave them.
+    /// Returns whether a member's disk may lose acknowledged data. The other members must form a
+    /// quorum without it, and none of them may be about to leave.
     pub(super) fn may_hurt_member(&self, at: StoreId) -> bool {
         let serving = self
             .members
@@ -211,7 +213,7 @@ impl World {
             && !self.living_members().any(|it| it.host.is_hurt())
     }
 
-    /// What is not as it should be with the members at a quiet point.
+    /// Returns a reason that the membership has not converged, if any.
     pub(super) fn problem_of_members(&self) -> Option<String> {
         let serving = self
             .members

@@ -1,4 +1,4 @@
-//! Everybody's talk with placement passes through the world.
+//! Delivers all requests to placement, and its responses.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::super::placement::{Question, Reply, request};
 use super::{World, index_of};
 
 impl World {
-    /// A member that leads placement, as it believes itself with good reason.
+    /// Returns a member that is certain to be placement's leader.
     pub(super) fn serving_member(&self) -> Option<StoreId> {
         let mut members = self.living_members();
         let serving = members.find(|member| member.routes(&self.context).is_some());
@@ -35,7 +35,8 @@ impl World {
             return Ok(());
         }
         if member.host.running.is_none() {
-            // The machine refuses the connection at once, so the asker turns to another member.
+            // The machine refuses the connection immediately, so the caller switches to another
+            // member.
             let was_locating = matches!(asked.question, Question::Locate(_));
             let refused = Reply::Failed { was_locating };
             self.context.tell(to, asked.from, asked.call, refused);
@@ -147,7 +148,7 @@ impl World {
         Ok(())
     }
 
-    /// A client asks placement who holds a key. It does not know whether it will be answered.
+    /// Sends a client's region lookup to placement. The response may never arrive.
     pub(super) fn ask_to_locate(&mut self, client: usize, attempt: u64, key: Bytes) {
         let request = pdpb::GetRegionRequest {
             region_key: key,
@@ -156,7 +157,7 @@ impl World {
         self.ask_for(client, attempt, Question::Locate(request));
     }
 
-    /// A client asks for timestamps, now and then.
+    /// Requests timestamps for a client, and schedules its next request.
     pub(super) fn draw(&mut self, client: usize) {
         let count = self.context.random.between(1, 50) as u32;
         let asked = self.context.now().as_nanos() as u64;
@@ -171,7 +172,7 @@ impl World {
     }
 
     pub(super) fn ask_for(&mut self, client: usize, call: u64, question: Question) {
-        // One that does not answer is not asked for ever.
+        // Switch members occasionally, so that a client does not keep calling an unresponsive one.
         if self.context.random.chance(8) {
             self.contacts[client].turn_to(None);
         }
@@ -190,7 +191,7 @@ impl World {
         }
     }
 
-    /// Somebody at a terminal wants something done to a region.
+    /// Sends an administrator's request for an operator on a region to placement's leader.
     pub(super) fn request(&mut self, region: GroupId, wanted: Manual) -> bool {
         let Some(member) = self.serving_member() else {
             return false;
@@ -202,7 +203,7 @@ impl World {
         true
     }
 
-    /// A connection broke.
+    /// Notifies process `at` that its connection to `gone` broke.
     pub(super) fn on_unreachable(&mut self, at: StoreId, gone: StoreId) -> Result<(), String> {
         let (host, context) = self.host_and_context(at);
         host.on_unreachable(context, gone);
@@ -221,7 +222,7 @@ impl World {
         Ok(())
     }
 
-    /// What is not as it should be at placement at a quiet point.
+    /// Returns a reason that placement has not converged, if any.
     pub(super) fn problem_of_placement(&self, regions: &[Region]) -> Option<String> {
         let mut members = self.living_members();
         let Some(routes) = members.find_map(|member| member.routes(&self.context)) else {

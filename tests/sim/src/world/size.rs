@@ -1,29 +1,29 @@
-//! How large a seed's cluster is.
+//! The size of a seed's cluster.
 
 use tinykv_env::Prng;
 
 use super::super::setup::Profile;
 
-/// What there is of everything.
+/// The numbers of stores, members, keys and regions in a run, and related settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Size {
     pub(super) stores: usize,
-    /// Members of the placement group; 0: the world does placement's work.
+    /// Number of placement members. With 0, the simulator does placement's work.
     pub(super) members: u64,
-    /// How many times as many keys as usual.
+    /// The multiplier for the usual number of keys.
     pub(super) keys_times: u64,
     pub(super) first_regions: usize,
-    /// Regions beyond this are not split any more.
+    /// The region count at which splitting stops.
     pub(super) regions_max: usize,
-    /// Ticks without a request after which groups of stores sleep.
+    /// Number of idle ticks after which a region's group hibernates.
     pub(super) hibernate_after: Option<u32>,
-    /// One renewal of a lease in so many withholds it from readers; 0: none.
+    /// One in this many lease renewals is withheld from readers; 0 disables this.
     pub(super) withholds_one_in: u64,
 }
 
 impl Size {
-    /// Mostly small, because small clusters meet each other's faults more often; some seeds have
-    /// many stores, some many regions.
+    /// Chooses a random size. Most clusters are small, because faults interact more often in them.
+    /// Some seeds have many stores, and some have many regions.
     pub(super) fn draw(profile: Profile, random: &mut Prng) -> Size {
         if profile == Profile::Three {
             return Size {

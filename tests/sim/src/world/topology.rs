@@ -1,5 +1,5 @@
-//! Leaders are moved, peers are moved, regions are split: by requests to placement where there is
-//! one, else by the world itself.
+//! Transfers leaders, moves peers and splits regions. The requests go through placement if there is
+//! one, and otherwise directly to the stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::super::store::Store;
 use super::World;
 
 impl World {
-    /// What is known of each region to whoever is furthest.
+    /// Returns the newest state of each region among all running stores.
     pub(super) fn newest_regions(&self) -> BTreeMap<GroupId, Region> {
         let mut newest: BTreeMap<GroupId, Region> = BTreeMap::new();
         for running in self
@@ -33,7 +33,7 @@ impl World {
         newest
     }
 
-    /// The store that leads a group in the newest term, as far as it knows, by its index.
+    /// Returns the index of the store that claims leadership of a group in the highest term.
     pub(super) fn leader(&self, group: GroupId) -> Option<usize> {
         let term = |store: &Store| -> Option<Term> {
             store.host.running.as_ref()?.leads.get(&group).copied()
@@ -43,7 +43,8 @@ impl World {
             .max_by_key(|index| term(&self.stores[*index]))
     }
 
-    /// A region with a leader, and where that is.
+    /// Picks a random region, and returns it with the index of its leader's store if it has a
+    /// leader.
     pub(super) fn pick_region(&mut self) -> Option<(usize, Region)> {
         let groups: Vec<GroupId> = self.newest_regions().into_keys().collect();
         let group = self.context.random.pick(&groups).copied()?;
@@ -52,7 +53,7 @@ impl World {
         Some((index, region))
     }
 
-    /// The region that was born last, for its peers may not have heard of it yet.
+    /// Returns the most recently created region, which some of its peers may not know about yet.
     fn youngest_region(&self) -> Option<(usize, Region)> {
         let (group, _) = self.newest_regions().pop_last()?;
         let index = self.leader(group)?;
@@ -108,8 +109,8 @@ impl World {
         self.request(region.id, request)
     }
 
-    /// The next sensible step of moving a peer: promote a learner, remove one voter too many, or
-    /// add a learner where there is no peer.
+    /// Requests the next step of a peer move: promotes a learner, removes a surplus voter, or adds
+    /// a learner on a store without a peer.
     pub(super) fn move_a_peer_of(&mut self, index: usize, region: &Region) -> bool {
         let leader = self.stores[index].host.id;
         for store in &mut self.stores {
@@ -120,7 +121,7 @@ impl World {
         let is_voter = |peer: &&Peer| peer.role == PeerRole::Voter;
         let voters: Vec<Peer> = region.peers.iter().filter(is_voter).copied().collect();
         if region.is_joint() {
-            // It is left by itself.
+            // The leader leaves a joint configuration automatically.
             return false;
         }
         let is_learner = |peer: &&Peer| peer.role == PeerRole::Learner;
@@ -154,7 +155,7 @@ impl World {
             }
         };
         let mut changes = vec![change];
-        // A learner often takes the place of a voter in one step.
+        // Often replace a voter with the learner in a single joint change.
         if let [PeerChange::Promote(_)] = changes[..]
             && voters.len() > 2
             && self.setup.allows("joint")
@@ -172,14 +173,14 @@ impl World {
             self.removals.insert(group, epoch.conf_ver);
         }
         self.admin(index, group, AdminAction::ChangePeers { epoch, changes });
-        // Sometimes a split races with it.
+        // Sometimes race a split against the change.
         if self.healed.is_none() && self.context.random.chance(4) {
             self.split(index, region);
         }
         true
     }
 
-    /// Whether the replica of a group on a store is damaged.
+    /// Returns whether a store's replica of a group is damaged.
     pub(super) fn is_damaged(&self, group: GroupId, store: StoreId) -> bool {
         let host = &self.stores[super::index_of(store)].host;
         host.damaged().contains(&group.0)
@@ -195,7 +196,7 @@ impl World {
         if !self.split(index, &region) {
             return false;
         }
-        // Sometimes something races with it.
+        // Sometimes race a leadership transfer or a peer move against the split.
         match self.context.random.below(6) {
             0 => {
                 let transfer = AdminAction::TransferLeader { to: None };
@@ -212,8 +213,8 @@ impl World {
         true
     }
 
-    /// Asks a region to become a part of a neighbour that lives where it does. Placement, if there is
-    /// one, sees what came of it.
+    /// Requests that a region merge into a neighbour on the same stores. The request bypasses
+    /// placement, which only observes the result.
     pub(super) fn merge_a_region(&mut self) -> bool {
         let stores = |region: &Region| {
             let peers = region.peers.iter();
@@ -244,7 +245,8 @@ impl World {
         let (epoch, into) = (state.region.epoch, target.id);
         self.context
             .trace(format_args!("group {group} to be merged into {into}"));
-        // Often its leader is not beside the target's, and sometimes something races with it.
+        // Often only transfer the source's leadership, to separate it from the target's. Otherwise
+        // request the merge, and sometimes race another change against it.
         if self.context.random.chance(3) {
             self.admin(index, group, AdminAction::TransferLeader { to: None });
             return true;
@@ -264,7 +266,7 @@ impl World {
         true
     }
 
-    /// Cuts a region at one or two places: at a key, or between keys.
+    /// Splits a region at one or two points, each at a key or between two keys.
     fn split(&mut self, index: usize, region: &Region) -> bool {
         let Some(keys) = self.cuts(region) else {
             return false;
@@ -304,7 +306,7 @@ impl World {
         true
     }
 
-    /// Where a region could be cut.
+    /// Picks one or two random split keys inside a region.
     fn cuts(&mut self, region: &Region) -> Option<Vec<Bytes>> {
         let between = self.keys.iter().map(|key| format!("{key}x"));
         let all = self.keys.iter().cloned().chain(between);

@@ -1,4 +1,4 @@
-//! The bank: its tellers send, wait and are answered.
+//! Runs the bank: sends its tellers' requests, and delivers their responses and timers.
 
 use tinykv_keys::Asker;
 use tinykv_machine::space;
@@ -11,7 +11,7 @@ use super::super::transactions::{Bank, Syscall};
 use super::World;
 
 impl World {
-    /// Something happens to the bank, and its tellers go on.
+    /// Applies an event to the bank, and runs its tellers until all are blocked.
     pub(super) fn at_bank(&mut self, happen: impl FnOnce(&mut Bank)) {
         let now = self.context.now();
         let Some(bank) = &mut self.bank else { return };
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// The bank calls leaders for stores.
+    /// Passes the stores' pending calls to the bank, which sends them to the region leaders.
     pub(super) fn run_errands(&mut self) {
         let errands = std::mem::take(&mut self.context.errands);
         if !errands.is_empty() {
@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    /// Whether this is the bank's number among the clients.
+    /// Returns whether `client` is the bank's client number.
     pub(super) fn is_bank(&self, client: usize) -> bool {
         client == self.clients.len()
     }
