@@ -1,4 +1,4 @@
-//! What was read and committed, and whether it fits together.
+//! A history of reads and commits, and a checker that verifies it against snapshot isolation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::lists;
 
-/// See the module.
+/// The reads and transactions of all clients in a run.
 #[derive(Default)]
 pub struct History(Mutex<State>);
 
@@ -14,39 +14,40 @@ pub struct History(Mutex<State>);
 struct State {
     transactions: Vec<Transaction>,
     reads: Vec<Read>,
-    /// When transactions were committed, by their starts, as readers of their values were told.
+    /// Commit timestamps that stores reported to readers, by the writer's start timestamp.
     told: BTreeMap<u64, u64>,
     probes: Vec<&'static str>,
-    /// Tellers that have gone home.
+    /// Number of clients that have finished.
     left: usize,
     is_audited: bool,
 }
 
-/// What a client wanted to do as a whole.
+/// A transaction as recorded by its client.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// Its start, which is its name.
+    /// The start timestamp, which identifies the transaction.
     pub start: u64,
-    /// When the start was asked for.
+    /// The time at which the client requested the start timestamp.
     pub begun: Duration,
-    /// What it read before it wrote.
+    /// The keys and values that the transaction read before writing.
     pub found: Vec<(String, Option<String>)>,
-    /// The primary key first.
+    /// The transaction's writes, starting with the primary key.
     pub writes: Vec<Write>,
-    /// Its outcome, as far as it is known.
+    /// The transaction's outcome, as far as it is known.
     pub fate: Fate,
-    /// When its client knew that it was committed.
+    /// The time at which the client learned of the commit.
     pub known: Option<Duration>,
 }
 
-/// What a transaction does with a key.
+/// A transaction's write to, or lock on, one key.
 #[derive(Clone, Debug)]
 pub struct Write {
     /// The key.
     pub key: String,
     /// The change to the key.
     pub action: Action,
-    /// As of when it saw the key, which nobody changed after that.
+    /// The timestamp at which the transaction read the key. No other transaction may change the key
+    /// between this timestamp and the commit.
     pub seen: u64,
 }
 
@@ -55,13 +56,13 @@ pub struct Write {
 pub enum Action {
     /// Writes the value.
     Put(String),
-    /// The key must have had no value.
+    /// Writes the value, provided that the key has none.
     Insert(String),
-    /// Others must not change the key meanwhile.
+    /// Prevents other transactions from changing the key until the commit.
     Lock,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// Not decided yet.
@@ -70,8 +71,8 @@ pub enum Fate {
     Committed(u64),
     /// Rolled back.
     RolledBack,
-    /// The stores do not know any more. If it was committed, somebody has read what it wrote, for who replaces a
-    /// balance reads it before.
+    /// The stores have discarded the outcome. If the transaction committed, the history contains a
+    /// read of its write, because a client reads a balance before replacing it.
     Forgotten,
 }
 
@@ -87,20 +88,21 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A transaction wants to write. Returns its number.
+    /// Records a transaction before it writes, and returns its number.
     pub fn begin(&self, transaction: Transaction) -> usize {
         let mut state = self.state();
         state.transactions.push(transaction);
         state.transactions.len() - 1
     }
 
-    /// The fate of a transaction is known; `known` is when its own client heard of the commit.
+    /// Records a transaction's outcome. `known` is the time at which its own client learned of the
+    /// commit.
     pub fn decided(&self, number: usize, fate: Fate, known: Option<Duration>) {
         let transaction = &mut self.state().transactions[number];
         (transaction.fate, transaction.known) = (fate, known);
     }
 
-    /// A transaction whose fate is not known.
+    /// Returns an undecided transaction and its number, if there is one.
     pub fn open_one(&self) -> Option<(usize, Transaction)> {
         let state = self.state();
         let mut transactions = state.transactions.iter().enumerate();
@@ -108,7 +110,8 @@ impl History {
         open.map(|(number, transaction)| (number, transaction.clone()))
     }
 
-    /// A key was read; `commit` is when the value was committed, if the reader was told.
+    /// Records a read. `commit` is the value's commit timestamp, or 0 if the store did not report
+    /// it.
     pub fn read(&self, key: &str, version: u64, value: Option<String>, commit: u64) {
         let key = key.to_owned();
         let mut state = self.state();
@@ -152,8 +155,11 @@ impl History {
         self.state().is_audited
     }
 
-    /// Every read saw the newest commit up to its version, no two writers of a key overlap, and who begins after a
-    /// commit was acknowledged sees it. What lists say is checked without a look at timestamps.
+    /// Checks the history against snapshot isolation.
+    ///
+    /// Every read must see the newest commit up to its version, and no two writers of a key may
+    /// overlap. A transaction that begins after a commit was acknowledged must see that commit.
+    /// Lists are also checked by their values alone, without timestamps.
     pub fn check(&self) -> Result<(), String> {
         let state = self.state();
         let versions = state.versions()?;
@@ -188,7 +194,7 @@ impl History {
     }
 }
 
-/// What was committed, by keys and commit timestamps.
+/// Committed writes and locks, by key and commit timestamp.
 #[derive(Default)]
 struct Versions<'a> {
     written: BTreeMap<&'a str, BTreeMap<u64, (&'a Transaction, &'a str)>>,
@@ -196,7 +202,7 @@ struct Versions<'a> {
 }
 
 impl State {
-    /// When a transaction was committed, if it was.
+    /// Returns the transaction's commit timestamp, if it committed.
     fn commit(&self, transaction: &Transaction) -> Option<u64> {
         match transaction.fate {
             Fate::Committed(commit) => Some(commit),
@@ -228,7 +234,7 @@ impl State {
         Ok(versions)
     }
 
-    /// Nobody has written or locked a key between the moment at which its writer saw it and the commit.
+    /// Checks that no other transaction wrote or locked a key between its writer's read and commit.
     fn check_updates(&self, versions: &Versions<'_>) -> Result<(), String> {
         for transaction in &self.transactions {
             let Some(commit) = self.commit(transaction) else {
@@ -237,7 +243,7 @@ impl State {
             for write in &transaction.writes {
                 let seen = match write.action {
                     Action::Put(_) | Action::Lock => write.seen,
-                    // Nobody may have written it ever.
+                    // An insert conflicts with any earlier write of the key.
                     Action::Insert(_) => 0,
                 };
                 let written = versions.written.get(&write.key[..]);
@@ -259,8 +265,11 @@ impl State {
         Ok(())
     }
 
-    /// Whether two transactions have each changed what the other one had only read. Snapshot isolation allows it, so it
-    /// has to happen, or nothing shows that a lock prevents it.
+    /// Returns whether the history contains write skew: two transactions that each changed a key
+    /// that the other only read.
+    ///
+    /// Snapshot isolation allows write skew. It must occur in some runs, or they would not show
+    /// that a lock prevents it.
     fn has_skew(&self, versions: &Versions<'_>) -> bool {
         let overtaken = |transaction: &Transaction| {
             self.commit(transaction)?;
@@ -278,7 +287,8 @@ impl State {
             .any(|(one, other)| pairs.contains(&(*other, *one)))
     }
 
-    /// Who begins after a commit was acknowledged has a later start.
+    /// Checks that a transaction begun after a commit was acknowledged does not start before that
+    /// commit's timestamp.
     fn check_order(&self) -> Result<(), String> {
         let committed = self.transactions.iter().filter_map(|it| match it.fate {
             Fate::Committed(commit) => Some((it.known?, commit)),
@@ -299,12 +309,12 @@ impl State {
     }
 }
 
-/// The balance in a value, if that is one; behind it stands who wrote it.
+/// Parses the balance from a value of the form `balance#writer`.
 pub fn balance(value: &str) -> Option<i64> {
     value.split('#').next()?.parse().ok()
 }
 
-/// Who wrote a value: the start of the transaction.
+/// Returns the start timestamp of the transaction that wrote a value.
 fn writer(value: &str) -> Option<u64> {
     let (_, writer) = value.split_once('#')?;
     writer.trim_end_matches('.').parse().ok()

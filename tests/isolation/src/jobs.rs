@@ -1,4 +1,5 @@
-//! What tellers do: each job breaks another promise if transactions are not isolated.
+//! Jobs for transactional clients. Each kind of job exposes a different anomaly if transactions are
+//! not isolated.
 
 use std::time::Duration;
 
@@ -7,39 +8,41 @@ use tinykv_env::Prng;
 use super::history::{Action, balance};
 use super::lists;
 
-/// Keys, and what a transaction does with them.
+/// A set of keys and the operations that one transaction performs on them.
 pub struct Job {
-    /// The first one written is the primary.
+    /// The keys to access. The first one written is the primary key.
     pub keys: Vec<String>,
-    /// Nothing is read before.
+    /// Whether the transaction writes without reading first.
     pub is_blind: bool,
-    /// Keys are reserved before they are read.
+    /// Whether the transaction locks its keys pessimistically before reading them.
     pub reserves: bool,
-    /// It thinks about each key for up to so many milliseconds, while others come to the same keys.
+    /// Maximum pause after each key, in milliseconds. Pauses let other transactions contend for the
+    /// same keys.
     pub pause_ms_max: u64,
     kind: Kind,
 }
 
 enum Kind {
-    /// Money goes from the first account to the second: the sum stays. Long values are stored beside their records.
+    /// Moves money from the first account to the second, preserving the sum. `lengths` pads the
+    /// values, because long values are stored separately from their records.
     Transfer { lengths: [usize; 2] },
-    /// Lists get another element, but for the last one, which is only read.
+    /// Appends an element to each list. With `is_last_read`, the last list is only read.
     Append { is_last_read: bool },
-    /// One account is changed because of what is in another one, which is locked or not. If it is not, two such
-    /// transactions may pass each other.
+    /// Changes one account based on another, which is locked only if `is_guarded` is set. Without
+    /// the lock, two such transactions can produce write skew.
     Skew { is_guarded: bool },
-    /// A key is to have one writer in all its life.
+    /// Inserts a key that only one transaction may ever write.
     Insert,
 }
 
 impl Job {
-    /// Draws a job at random.
+    /// Generates a random job.
     pub fn draw(random: &mut Prng, now: Duration, accounts: &[String]) -> Job {
         let count = accounts.len() as u64;
         let first = random.below(count);
         let second = (first + 1 + random.below(count - 1)) % count;
         let pair = || [first, second].map(|index| accounts[index as usize].clone());
-        // Now and then all tellers do the same.
+        // In every fourth second, most jobs of all clients attempt write skew.
         let is_on_duty = now.as_secs() % 4 == 3;
         let (keys, kind) = match random.below(10) {
             0..8 if is_on_duty => {
@@ -59,7 +62,7 @@ impl Job {
                 )
             }
             _ => {
-                // Others want the same one at about the same time.
+                // Concurrent clients compete to insert the same key.
                 let turn = now.as_secs() / 2;
                 (vec![format!("{}+{turn}", accounts[0])], Kind::Insert)
             }
@@ -72,7 +75,7 @@ impl Job {
             kind,
         };
         let is_transfer = matches!(job.kind, Kind::Transfer { .. });
-        // Two that begin with different keys wait for each other, or pass each other.
+        // Two transactions that access these keys in opposite order deadlock or produce write skew.
         if job.keys.is_empty() || is_transfer && random.chance(6) {
             job.keys = accounts[..2].to_vec();
             if random.chance(2) {
@@ -86,7 +89,8 @@ impl Job {
         job
     }
 
-    /// What the transaction that began at `start` does with one of its keys; nothing: it has only read it.
+    /// Returns the action of the transaction that began at `start` on the key at `index`, or `None`
+    /// if it only reads that key.
     pub fn action(&self, index: usize, before: Option<&str>, start: u64) -> Option<Action> {
         match &self.kind {
             Kind::Transfer { lengths } => {
@@ -104,7 +108,7 @@ impl Job {
     }
 }
 
-/// The list that belongs to an account.
+/// Returns the key of an account's list.
 pub fn list(account: &str) -> String {
     format!("{account}+list")
 }

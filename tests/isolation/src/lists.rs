@@ -1,29 +1,29 @@
-//! Lists to which transactions append, checked by their values alone.
+//! A checker for append-only lists that uses only their values.
 //!
-//! Each element is the name of the transaction that appended it, so the longest value of a list tells the order of its
-//! writers. From that follows who has seen whom, and a cycle among them shows what snapshot isolation forbids: an
-//! order of commits exists if none can be made of steps from a transaction to one that builds on it, each perhaps
-//! followed by a step from a reader to who replaced what it had read. This trusts no timestamp, neither of the
-//! stores nor of placement.
+//! Each element identifies the transaction that appended it, so the longest value of a list gives
+//! the order of its writers. This yields a dependency graph. Each edge leads from a transaction to
+//! one that depends on its write, optionally followed by a step from a reader to the transaction
+//! that overwrote the value it read. A valid commit order exists if the graph has no cycle; a cycle
+//! violates snapshot isolation. The check relies on no timestamp from the stores or from placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::Transaction;
 
-/// The value with another element.
+/// Returns `value` with `element` appended.
 pub(super) fn append(value: Option<&str>, element: u64) -> String {
     let before = value.and_then(elements).unwrap_or_default();
     let before: String = before.iter().map(|it| format!("{it} ")).collect();
     format!("list {before}{element}#{element}")
 }
 
-/// The elements of a value; nothing if it is no list.
+/// Parses the elements of a list, or returns `None` if the value is not a list.
 fn elements(value: &str) -> Option<Vec<u64>> {
     let list = value.strip_prefix("list ")?.split('#').next()?;
     list.split(' ').map(|it| it.parse().ok()).collect()
 }
 
-/// Checks what transactions have read in lists.
+/// Checks that the lists read by the transactions are consistent with one commit order.
 pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
     let reads = || {
         let found = transactions.iter().flat_map(|it| {
@@ -42,7 +42,8 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
             *known = list;
         }
     }
-    // Who builds on whom, and who has read what others replaced.
+    // `builds` has edges from a writer to its dependents, `replaced` from a reader to the
+    // transaction that overwrote the value it read.
     let (mut builds, mut replaced) = (BTreeSet::new(), BTreeSet::new());
     for list in longest.values() {
         builds.extend(list.windows(2).map(|pair| (pair[0], pair[1])));
@@ -55,7 +56,7 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
                 "T1: {reader} read {list:?} in {key}, which is no beginning of {order:?}"
             ));
         }
-        // Those that wrote nothing have a place in the order, too; those that were not committed have none.
+        // Read-only transactions are part of the order, but uncommitted writers are not.
         let writes = transactions
             .iter()
             .any(|it| it.start == reader && !it.writes.is_empty());
@@ -89,7 +90,7 @@ fn steps(builds: &BTreeSet<(u64, u64)>, replaced: &BTreeSet<(u64, u64)>) -> Step
     steps
 }
 
-/// Some transactions that lead back to the first one.
+/// Returns a path of transactions that ends in a cycle, if there is one.
 fn cycle(steps: &Steps) -> Option<Vec<u64>> {
     let mut done = BTreeSet::new();
     for start in steps.keys().copied() {
@@ -116,7 +117,7 @@ mod tests {
     use super::super::history::{Action, Fate, Write};
     use super::*;
 
-    /// A transaction that has read lists, and appends to some.
+    /// Builds a transaction that has read the lists in `found` and appends to those in `appends`.
     fn transaction(start: u64, found: &[(&str, &[u64])], appends: &[&str]) -> Transaction {
         let value = |list: &[u64]| {
             let list: Vec<String> = list.iter().map(u64::to_string).collect();
