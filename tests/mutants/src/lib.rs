@@ -1,35 +1,35 @@
-//! The bug bank: mistakes that are in nobody's way until they are planted, one at a time, to see
-//! whether the simulator finds them.
+//! The bug bank: inactive bugs that can be planted one at a time, to test whether the simulator
+//! detects them.
 //!
-//! Each [`Mutant`] stands for a mistake that somebody made, or easily could, in a system like this
-//! one. Its place in the production code is one condition more, `planted(Mutant::…)`, so that the
-//! code with the mistake is the production code in everything else. The bank plants one, runs the
-//! seeds that every change has to pass, with no check that is not always on, and notes at which
-//! seed which check spoke up. A mutant that nobody finds is a hole in the simulator.
+//! Each [`Mutant`] is a bug that has occurred, or easily could, in a system like this one. It adds
+//! a single condition to the production code, `planted(Mutant::…)`, so the mutated code is
+//! otherwise identical to production. The bank plants one mutant and runs the seeds that every
+//! change must pass, with only the checks that are always enabled. It records which seed and which
+//! check detected the bug. An undetected mutant reveals a gap in the simulator.
 //!
 //! ```text
 //! cargo run --release -p tinykv-lab --features mutants -- bank
 //! ```
 //!
-//! What it printed stands in `README.md` beside this crate, and so does what the scripts of the
-//! replicas notice. Any test can be run with a mutant, which it must fail then:
+//! This crate's `README.md` lists the results, including the mutants that the replica scripts
+//! detect. Any test can be run with a mutant, and should then fail:
 //!
 //! ```text
 //! TINYKV_MUTANT=MergedDataDropped cargo test -p tinykv-replica --features tinykv-mutants/planted
 //! ```
 //!
-//! # Nothing of it is in what is released
+//! # Mutants are not compiled into releases
 //!
-//! Without the feature `planted` of this crate there is no state and no way to plant anything, and
-//! [`planted`] is a constant `false`: the condition, and what it would lead to, are gone before
-//! code is made of them. Only the feature `mutants` of `tinykv-lab` turns it on, which is no
-//! default and which no command but those of the bank names; `.ci/check_workspace.py` sees to both.
+//! Without this crate's `planted` feature, the crate has no state and cannot plant anything.
+//! [`planted`] is then a constant `false`, so the compiler removes each condition and the code that
+//! it guards. Only the `mutants` feature of `tinykv-lab` enables it. That feature is off by
+//! default, and only the bank's commands name it; `.ci/check_workspace.py` enforces both rules.
 //!
-//! # What makes a good mutant
+//! # Writing a good mutant
 //!
-//! It breaks a promise, it is not just slower. It is one mistake; where two guards hold the same
-//! promise, it takes both away, and its description says so. It is found by its effect, hence never
-//! by an assertion about itself.
+//! A mutant breaks a guarantee; slowing the system down is not enough. It models a single bug. If
+//! two safeguards protect the same guarantee, it removes both, and its description says so. It must
+//! be detected by its effect, never by an assertion about the mutant itself.
 
 mod mutant;
 
@@ -40,11 +40,12 @@ use std::sync::LazyLock;
 #[cfg(feature = "planted")]
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What is planted: the position of the mutant, counted from one; nothing at zero.
+/// The one-based position of the planted mutant, or zero if none is planted.
 #[cfg(feature = "planted")]
 static PLANTED: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(planted_from_outside()));
 
-/// What `TINYKV_MUTANT` names is planted from the start.
+/// Returns the position of the mutant that `TINYKV_MUTANT` plants at startup, or zero if the
+/// variable is unset.
 #[cfg(feature = "planted")]
 fn planted_from_outside() -> usize {
     let Ok(name) = std::env::var("TINYKV_MUTANT") else {
@@ -56,21 +57,21 @@ fn planted_from_outside() -> usize {
     }
 }
 
-/// Whether this mistake is to be made here.
+/// Returns whether the mutant is planted, which is never the case in this build.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub const fn planted(_mutant: Mutant) -> bool {
     false
 }
 
-/// Whether this mistake is to be made here.
+/// Returns whether the mutant is planted.
 #[cfg(feature = "planted")]
 #[inline]
 pub fn planted(mutant: Mutant) -> bool {
     PLANTED.load(Ordering::Relaxed) == mutant as usize + 1
 }
 
-/// From now on this process makes the mistake, instead of any planted before.
+/// Plants a mutant in this process, replacing any previous one.
 #[cfg(feature = "planted")]
 pub fn plant(mutant: Mutant) {
     PLANTED.store(mutant as usize + 1, Ordering::Relaxed);

@@ -1,232 +1,239 @@
-//! Every mistake there is.
+//! The list of all mutants.
 
-/// A mistake that can be planted.
+/// A bug that can be planted in the production code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// Term and vote are not written: after a restart the same peer votes, or leads, again in the
-    /// same term.
+    /// Term and vote are not persisted, so a restarted peer can vote or lead again in the same
+    /// term.
     VoteNotPersisted,
-    /// A follower acknowledges entries that its disk does not hold yet. NATS JetStream did, for
-    /// its whole life with default settings.
+    /// A follower acknowledges entries before they are durable. NATS JetStream did this from the
+    /// start, with its default settings.
     AckBeforeFsync,
-    /// A leader counts itself among those that hold an entry before its own disk does, and
-    /// applies what is committed before it is in its own log. The second guard alone would keep
-    /// clients from harm.
+    /// A leader counts itself toward an entry's quorum before the entry is durable locally. It also
+    /// applies committed entries before they are in its own log. The second safeguard alone would
+    /// protect clients.
     OwnEntryBeforeFsync,
-    /// Entries of earlier terms are committed by counting who holds them (Raft, figure 8).
+    /// Entries of earlier terms are committed by counting replicas (Raft, figure 8).
     OldTermCommittedByCount,
     /// A voter grants its vote without comparing logs.
     VoteForShorterLog,
     /// A voter that has voted in a term grants its vote to another candidate as well.
     VotedTwice,
-    /// A follower keeps entries that conflict with the leader's instead of cutting them off.
+    /// A follower keeps entries that conflict with the leader's instead of truncating them.
     ConflictKept,
-    /// A follower appends entries behind an entry that is not the one the leader has there.
+    /// A follower appends entries without checking that the preceding entry matches the leader's.
     PreviousUnchecked,
-    /// What a learner says counts towards a majority of voters. YugabyteDB counted votes of non-
-    /// voters.
+    /// A learner's responses count toward a majority of voters. YugabyteDB counted the votes of
+    /// non-voters.
     LearnerCounted,
     /// Half of an even number of voters counts as a majority.
     HalfIsEnough,
-    /// In a joint configuration the majority of the voters to be decides alone.
+    /// In a joint configuration, a majority of the incoming voters alone is a quorum.
     JointHalfCounted,
-    /// A read is confirmed by a round that began before it. A deposed leader answers with what
-    /// was true once.
+    /// A read is confirmed by a heartbeat round that began before it, so a deposed leader returns
+    /// stale data.
     ReadIndexReused,
     /// A new leader serves reads at its commit index before an entry of its own term is
     /// committed. etcd fixed this in 2017.
     ReadIndexBeforeOwnCommit,
-    /// A read is served as soon as it is confirmed, before what it has to see is applied.
+    /// A read is served as soon as it is confirmed, before its read index is applied.
     ReadBeforeApplied,
-    /// The lease is counted from when the echo arrived instead of from when the round was sent.
+    /// The lease starts when a round's acknowledgement arrives instead of when the round was sent.
     LeaseFromReceiveTime,
-    /// A leader takes itself for one as long as nobody told it otherwise: its lease lasts until
-    /// the check of the quorum. Raft libraries offer that as a fast way to read.
+    /// A leader assumes that it leads until it learns otherwise, so its lease lasts until the
+    /// quorum check. Some Raft libraries offer this as a fast read mode.
     LeaseWhileLeading,
-    /// A new leader reads in its lease before it has applied the first entry of its own term.
+    /// A new leader serves lease reads before it has applied the first entry of its own term.
     LeaseBeforeOwnEntry,
-    /// The lease goes on while leadership is handed over, and is still published.
+    /// The lease remains valid and published during a leadership transfer.
     LeaseKeptInTransfer,
-    /// The lease is as long as the promise, as if all clocks ran equally fast.
+    /// The lease lasts as long as the voters' promise not to vote, with no margin for clock drift.
     LeaseWithoutDrift,
-    /// A voter grants votes within the time it promised not to.
+    /// A voter grants votes during the period in which it promised not to.
     PromiseBroken,
     /// A restarted voter votes at once, though it may have promised not to before it restarted.
     PromiseForgotten,
-    /// A peer takes a snapshot that is older than what it has applied or committed.
+    /// A peer installs a snapshot that is older than its applied or committed state.
     SnapshotOverNewerState,
-    /// A command is applied although its region was split after it was proposed. Epoch and range
-    /// are checked at propose alone.
+    /// A command is applied although its region was split after the proposal. Epoch and range are
+    /// checked only at proposal time.
     EpochIgnoredAtApply,
-    /// A change of membership does not raise the epoch.
+    /// A membership change does not increase the epoch.
     EpochUnraised,
-    /// A compare-and-swap is decided on what was stored before the run that applies it, without
-    /// the writes of the run.
+    /// A compare-and-swap is evaluated against the stored state, ignoring earlier writes in the
+    /// same apply batch.
     DecidedOnOldState,
-    /// Whoever waits for an index is given the answer of whatever is applied there, though
-    /// another leader proposed it.
+    /// A caller waiting on an index receives the result of the entry applied there, even if another
+    /// leader proposed that entry.
     IndexWithoutTerm,
-    /// The parent's lease is renewed while it splits, so that it reads what already belongs to a
-    /// child.
+    /// The parent's lease is renewed during a split, so the parent serves reads of keys that
+    /// already belong to a child.
     ParentLeaseKeptInSplit,
-    /// The child of a split campaigns at birth wherever it is, and votes, though its store may
-    /// owe the parent's leader a promise.
+    /// A split's child campaigns and votes immediately on every store, although the store may have
+    /// promised the parent's leader not to.
     ChildUnbound,
-    /// A split that is replayed gives birth again to a child that is dead here.
+    /// Replaying a split recreates a child that was already destroyed on this store.
     SplitOverTombstone,
-    /// A message that was under way for long brings back the peer it was meant for, which has
-    /// been removed since.
+    /// A long-delayed message recreates its recipient after that peer has been removed.
     DeadPeerRevived,
-    /// A restarted store has forgotten which peers are dead.
+    /// A store loses its tombstones when it restarts.
     TombstonesForgotten,
-    /// Tombstones go as soon as placement is told of them, though peers that lag may still call the dead.
+    /// Tombstones are deleted as soon as they are reported to placement, although lagging peers may
+    /// still contact the removed peers.
     TombstoneForgottenEarly,
-    /// Installing a snapshot deletes nothing of what was there before.
+    /// Installing a snapshot does not delete the data that it replaces.
     SnapshotLeavesOldKeys,
-    /// A peer takes a snapshot while a split that it applied is not flushed yet: after a crash an
-    /// older state replays over a newer one.
+    /// A peer installs a snapshot before an applied split is flushed. After a crash, the older
+    /// state is replayed over the newer one.
     SnapshotBeforeSplitFlushed,
-    /// The log is cut up to what is applied instead of what the tree has flushed.
+    /// The log is truncated up to the applied index instead of the flushed index.
     LogCutToApplied,
-    /// A flush writes down the applied indexes of now instead of those of what it flushes: after
-    /// a crash, entries count as applied whose data is gone.
+    /// A flush records the current applied indexes instead of those of the flushed data. After a
+    /// crash, entries count as applied although their data is lost.
     AppliedIndexAhead,
-    /// When leadership is lost, what was proposed is called refused, though the next leader may
-    /// commit it. TiKV's StaleCommand was taken for that by clients.
+    /// Pending proposals are reported as rejected when leadership is lost, although the next leader
+    /// may commit them. Clients have misread TiKV's `StaleCommand` in this way.
     DoubtCalledRefusal,
     /// A store proposes a request whose deadline has passed.
     ProposedAfterDeadline,
-    /// A reader of a transaction takes its snapshot although a commit that it has to see is about to be
-    /// applied.
+    /// A transactional read takes its snapshot without waiting for an in-flight commit that it must
+    /// see.
     OpenCommitOverlooked,
-    /// A commit whose timestamp a store has chosen is forgotten at its client's deadline, though it may yet
-    /// be applied.
+    /// At the client's deadline, a store stops tracking a commit whose timestamp it chose, although
+    /// the commit may still be applied.
     OpenCommitForgotten,
-    /// A store chooses commit timestamps without regard to readers whom earlier leaders have served.
+    /// A store ignores reads served by earlier leaders when it chooses commit timestamps.
     EarlierReadersForgotten,
-    /// A store chooses commit timestamps without regard to its own readers.
+    /// A store ignores the reads that it has served itself when it chooses commit timestamps.
     ReadersUnnoticed,
     /// An ordinary write changes a raw key that a transaction has locked.
     RawLockOverwritten,
     /// A read does not wait for the lock on a raw key.
     RawLockOverlooked,
-    /// A read in the lease sees only what is flushed. It needs no fault to show.
+    /// A lease read sees only flushed data. This bug shows without any injected fault.
     StaleRead,
     /// A backup leaves out a key that is still locked by a committed transaction.
     BackupOverlooksLock,
-    /// A backup keeps a file that lacks a version which was too new for the backup before.
+    /// A backup reuses a file from the previous backup, although the file lacks a version that was
+    /// too new for that backup.
     BackupKeepsOutdatedFile,
     /// A transaction on raw keys commits although it has lost a lock.
     LostRawLockPrepared,
-    /// The record of a transaction on raw keys is removed while some of its locks are left.
+    /// The record of a transaction on raw keys is removed while some of its locks remain.
     RawRecordForgottenEarly,
-    /// A commit stops holding readers back before its writes can be read.
+    /// A commit stops blocking readers before its writes are visible.
     CommitClosedEarly,
-    /// A leader disregards the readers of a region that was merged into its own.
+    /// A leader ignores the reads served by a region that was merged into its own.
     MergedReadersForgotten,
-    /// A store chooses a commit timestamp above the one that was asked for.
+    /// A store chooses a commit timestamp above the requested one.
     CommitOneTooLate,
-    /// A store believes timestamps that placement has not given out.
+    /// A store accepts timestamps that placement has not allocated.
     FutureBelieved,
-    /// A store computes commit timestamps upon computed ones.
+    /// A store derives commit timestamps from other computed timestamps instead of only from
+    /// allocated ones.
     ComputedTimestampRaises,
-    /// A read of the past looks at one replaced version only.
+    /// A historical read examines only one overwritten version.
     PastReadStopsEarly,
     /// An asynchronous commit is completed although one of its locks is missing.
     MissingLockOverlooked,
-    /// The rollback of an asynchronous commit asks for the very decision that it is.
+    /// The rollback of an asynchronous commit waits for its own outcome, and deadlocks.
     SettlingWaitsForItself,
-    /// Compactions go by the applied safe point instead of the flushed one.
+    /// Compactions use the applied safe point instead of the flushed one.
     CollectedBeforeFlushed,
-    /// Decisions see records that other replicas may have dropped.
+    /// Transaction decisions depend on records that other replicas may have garbage-collected.
     CollectedRecordsSeen,
-    /// A key that is only checked to be missing gets no lock.
+    /// A key that is only checked for absence is not locked.
     CheckLeavesNoLock,
-    /// The verdict on a transaction below the safe point leaves its pessimistic lock.
+    /// Resolving a transaction below the safe point leaves its pessimistic lock in place.
     OldReservationStays,
-    /// A long value is removed when it is replaced, not at the safe point.
+    /// A long value is removed when it is overwritten instead of at the safe point.
     BodyDroppedEarly,
-    /// The client runs a transaction again whose fate the stores have forgotten.
+    /// The client retries a transaction whose outcome the stores have discarded.
     ForgottenCalledRolledBack,
-    /// The client commits the other keys before the primary has decided.
+    /// The client commits the secondary keys before the primary key is committed.
     SecondariesFirst,
-    /// The verdict on an expired pessimistic lock rolls back the prewritten lock that has replaced it.
+    /// Resolving an expired pessimistic lock rolls back the prewrite lock that has replaced it.
     ReservationVerdictFinal,
-    /// A new segment of the log is written without its directory being synced: its name may be
-    /// gone after a crash.
+    /// A new log segment is written without syncing its directory, so the file may be missing after
+    /// a crash.
     LogDirectoryUnsynced,
-    /// A new table is named in the MANIFEST without its directory being synced.
+    /// A new table is added to the MANIFEST without syncing its directory.
     TreeDirectoryUnsynced,
-    /// An edit of the MANIFEST is in force before it is durable.
+    /// A MANIFEST edit takes effect before it is durable.
     ManifestUnsynced,
-    /// The log does not sync, and says that it did.
+    /// The log reports a successful sync without syncing.
     LogUnsynced,
-    /// A failed sync of the log is repeated, and what the second one says is believed. PostgreSQL
-    /// did until 2018.
+    /// A failed log sync is retried, and the second result is trusted. PostgreSQL did this
+    /// until 2018.
     FailedSyncRepeated,
-    /// A spare segment that cannot be made, for want of a file descriptor, counts as a failed sync
-    /// of the log.
+    /// Running out of file descriptors while creating a spare segment is treated as a failed log
+    /// sync.
     ShortageCalledFailedSync,
-    /// A sync of the log that found the quota full counts as one that broke a promise.
+    /// A log sync that hits the disk quota is treated as a loss of acknowledged data.
     FullQuotaCalledFailedSync,
-    /// Recovery ends the log at the highest watermark it finds, though what was synced last lies
-    /// behind it.
+    /// Recovery ends the log at the highest watermark that it finds, although the last synced
+    /// frames follow that watermark.
     LogEndsAtWatermark,
-    /// Frames that an earlier recovery cut off count again in the next one.
+    /// Frames that an earlier recovery discarded reappear in the next recovery.
     CutOffComesBack,
-    /// A log segment is recycled while hard states and tombstones in it are alive.
+    /// A log segment is recycled while it still holds live hard states and tombstones.
     RecycledBeforeCopied,
-    /// Compaction drops a delete though an older value lies deeper: the value comes back.
+    /// Compaction drops a tombstone although a deeper level holds an older value, so the value
+    /// reappears.
     TombstoneDroppedEarly,
-    /// A filter says of one key in sixteen that it is not in a table, though it is.
+    /// A table's filter returns a false negative for one key in sixteen.
     FilterFalseNegative,
-    /// After a restart sequence numbers begin anew, below those in the tables: old values hide
-    /// new ones.
+    /// After a restart, sequence numbers start below those in the tables, so old values hide new
+    /// ones.
     SequenceRestarts,
-    /// A restarted store applies the last entry again that its tree has of a group: a counter
-    /// counts it twice.
+    /// A restarted store reapplies the last entry of a group that its tree already contains, so an
+    /// increment counts twice.
     AppliedTwice,
-    /// Of a batch of writes the first one is left out.
+    /// The first write of a batch is skipped.
     BatchTorn,
-    /// Timestamps are served from a window that was never written down.
+    /// Timestamps are served from a window that was never persisted.
     TimestampBoundUnpersisted,
-    /// A new leader's timestamps begin at its wall clock, not above what was saved.
+    /// A new leader's timestamps start at its wall clock instead of above the persisted bound.
     TimestampsFromClock,
-    /// Placement's time is whatever the leader's wall clock shows: one that jumps takes expiry along.
+    /// Placement's time follows the leader's wall clock directly, so a clock jump affects expiry.
     WallClockAdopted,
-    /// Ids are handed out without moving the durable counter past all of them.
+    /// Ids are allocated without advancing the durable counter past all of them.
     IdsUnpersisted,
-    /// Placement believes whoever spoke last, not whoever has the newer epoch.
+    /// Placement accepts the most recent heartbeat instead of the one with the newer epoch.
     StaleHeartbeatTaken,
-    /// A client sends a write again although nobody knows whether it was applied.
+    /// A client resends a write that may already have been applied.
     ResentInDoubt,
-    /// A scan goes on just above the border of two regions, and misses the key that stands there.
+    /// A scan resumes just above the boundary between two regions, and misses the key at the
+    /// boundary.
     ScanSkipsBorder,
-    /// The source of a merge goes on serving and accepting after its freeze was proposed and applied.
+    /// The source of a merge keeps serving reads and accepting writes after its freeze was proposed
+    /// and applied.
     FreezeForgotten,
-    /// A merge is committed though a peer of the source lacks a part of its log.
+    /// A merge is committed although a peer of the source lacks part of the log.
     MergedBeforeAllHaveIt,
-    /// The target takes over the source's keys here without waiting until the source here has applied
-    /// its log.
+    /// The target takes over the source's keys before the source's peer on the same store has
+    /// applied its log.
     MergedWithoutSource,
-    /// The source thaws because its target has not committed the merge yet: both may come to pass.
+    /// The source rolls back because its target has not committed the merge yet, so both the
+    /// rollback and the merge may take effect.
     RolledBackUndecided,
-    /// A peer that was merged into another is destroyed with the data, which is the other's by now.
+    /// A merged peer is destroyed together with its data, which belongs to the target by then.
     MergedDataDropped,
-    /// Nobody knows any more where a member of placement is that was removed, though it has a peer still.
+    /// Placement forgets the address of a removed member that still has a peer in the group.
     RemovedMemberForgotten,
-    /// A member of placement that was removed is refused, and ends, while its vote is still needed.
+    /// A removed placement member is rejected and exits while its vote is still needed.
     LeavingMemberRefused,
-    /// The only voter of placement hands over, because it is to leave, before its successor votes.
+    /// Placement's only voter is being removed, and tries to transfer leadership before its
+    /// successor is a voter.
     LeftWithoutSuccessor,
     /// A commit whose outcome is unknown is answered with a plain region error.
     CommitDoubtHidden,
-    /// A process whose disk hangs or crawls keeps its leaderships.
+    /// A process with a hung or very slow disk keeps leading its groups.
     StallIgnored,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All mutants, in declaration order.
     pub const ALL: &[Mutant] = &[
         Mutant::VoteNotPersisted,
         Mutant::AckBeforeFsync,
@@ -327,13 +334,13 @@ impl Mutant {
         Mutant::StallIgnored,
     ];
 
-    /// The mutant of this name, in whichever case.
+    /// Returns the mutant with this name, ignoring case.
     pub fn named(name: &str) -> Option<Mutant> {
         let mut all = Mutant::ALL.iter().copied();
         all.find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name))
     }
 
-    /// The promises it breaks, by their ids in the contract.
+    /// Returns the ids of the guarantees that the mutant breaks.
     pub fn breaks(self) -> &'static str {
         match self {
             Mutant::VoteNotPersisted => "D1, R5",

@@ -1,4 +1,4 @@
-//! Every mutant has a place in the production code and a row in the table.
+//! Checks that every mutant has a call site in the production code and a row in the README's table.
 
 use std::fs;
 use std::path::{Path, PathBuf};
