@@ -1,6 +1,6 @@
 //! Transactions whose client or coordinator dies in the middle of the commit.
 //!
-//! The functions panic if a store refuses a step.
+//! The functions panic if a store rejects a step.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::Cluster;
 /// The primary key of the abandoned transaction.
 pub const PRIMARY: &str = "k050";
 
-/// Its other key. Callers split the region between the two.
+/// The secondary key of the abandoned transaction. Callers split the region between the two keys.
 pub const SECONDARY: &str = "k150";
 
 /// The deadline of one call.
@@ -69,7 +69,8 @@ pub async fn commit(cluster: &Cluster, start: Timestamp, at: Timestamp, key: &'s
     }
 }
 
-/// Coordinates a write of `new` to raw keys of two regions up to its decision, and leaves its locks.
+/// Coordinates a write of `new` to raw keys in two regions, and stops after the decision without
+/// releasing the locks.
 pub async fn decide_raw(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Decision) -> Answer {
     let call = async |command: Locking| {
         let key = command.keys()[0].clone();

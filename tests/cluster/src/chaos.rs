@@ -1,15 +1,16 @@
-//! Chaos: a cluster of real processes in network namespaces, struck by one nemesis after the other
-//! while clients work, and the history of what they saw put to the linearizability checker.
+//! Chaos tests: injects faults into a cluster of real processes under load, one nemesis at a time,
+//! and checks the clients' history for linearizability.
 //!
-//! Three placement members and five stores run in a namespace each, on a bridge; the clients stand
-//! at the bridge. A nemesis strikes again and again; then everything is healed, all regions must
-//! take writes again within bounded time, every key is read once more, the cluster must become
-//! whole, and the history must be linearizable. A run in which little succeeded, or in which the
-//! nemesis did not show that it fired, is failed: it would have shown nothing.
+//! Three placement members and five stores each run in their own network namespace. A bridge
+//! connects them to each other and to the clients. A nemesis injects faults repeatedly. After the
+//! last fault is repaired, all regions must accept writes within a time limit, every key is read
+//! once more, the cluster must become fully replicated, and the history must be linearizable. A run
+//! also fails if too few operations succeeded or the faults had no observable effect, because it
+//! would prove nothing.
 //!
-//! What a run makes (namespaces, mounts, processes, files) it removes, also after a panic or a
-//! signal; what a killed one left behind, the next removes. What the machine lacks is skipped, and
-//! said so.
+//! A run removes its namespaces, mounts, processes and files, even after a panic or a signal. If it
+//! is killed, the next run removes them. Nemeses that the host cannot support are reported as
+//! skipped.
 
 mod disk;
 mod filter;
@@ -48,60 +49,63 @@ use tinykv_checker::{self as checker, Action};
 use topology::Topology;
 use transfers::Transfers;
 
-/// How long the cluster may take to become whole, before and after.
+/// Timeout for the cluster to become fully replicated, before and after the faults.
 const WHOLE_LIMIT: Duration = Duration::from_secs(120);
-/// How long a split at the beginning may take.
+/// Timeout for the initial splits.
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);
-/// How often timestamps and ids are drawn.
+/// Pause between allocations of timestamps and ids.
 const DRAW_PAUSE: Duration = Duration::from_millis(50);
-/// The same between two tries to write to a disk that was full.
+/// Pause between attempts to write to a disk that was full.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A nemesis that has not shown itself in its time strikes on for as long again and so much longer.
+/// A nemesis that has not met its targets in time continues for up to its planned duration plus
+/// this margin.
 const FIRE_LIMIT: Duration = Duration::from_secs(60);
-/// A timestamp so far ahead of the wall clock shows that a clock had jumped.
+/// A timestamp that is this far ahead of the wall clock indicates a clock jump.
 const AHEAD_MS_MIN: u64 = 30_000;
 
-/// Operations that must succeed for each second that a nemesis is planned to strike. On a slow
-/// machine it strikes for longer, until they have.
+/// Minimum number of successful operations per second of a nemesis's planned duration. On a slow
+/// machine, the nemesis runs longer to reach this number.
 pub const SUCCEEDED_PER_SECOND_MIN: u64 = 20;
 
-/// What to do.
+/// Options of a chaos run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What strikes, in turn.
+    /// The nemeses to run, in order.
     pub nemeses: Vec<Nemesis>,
-    /// How long all of them strike, in equal shares.
+    /// Total duration of fault injection, divided equally among the nemeses.
     pub time: Duration,
-    /// What is drawn is drawn from this.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// Where histories and logs are kept; none: nowhere.
+    /// Directory in which to keep histories and logs; `None` discards them.
     pub keep: Option<PathBuf>,
-    /// After the last strike every region must take a write within this time.
+    /// Every region must accept a write within this time after the last fault.
     pub recovery_limit: Duration,
-    /// No strike that can choose lasts longer.
+    /// Upper limit on the randomly chosen duration of a fault.
     pub patience: Duration,
-    /// The whole run is over by then, or has failed.
+    /// Timeout for the whole run.
     pub limit: Duration,
 }
 
-/// How a run ended.
+/// The outcome of a run.
 #[derive(Debug)]
 pub enum End {
-    /// The machine does not allow it, and why.
+    /// The host cannot run chaos tests, for the given reason.
     Skipped(String),
-    /// Somebody stopped it.
+    /// The run was stopped by SIGINT or SIGTERM.
     Interrupted,
-    /// All nemeses were survived; those in the second list could not strike on this machine.
+    /// All nemeses that ran passed. The second list holds those that the host cannot support, with
+    /// reasons.
     Done(Vec<Report>, Vec<(Nemesis, String)>),
 }
 
-/// Runs chaos. `binary` plays every role. `on_report` hears of each nemesis as it is survived.
+/// Runs the chaos tests, using `binary` for every role. Calls `on_report` after each nemesis that
+/// passes.
 ///
-/// The calling thread stays in the network of the run, which has no way out.
+/// The calling thread remains in the run's network namespace, which has no route to other networks.
 ///
 /// # Errors
-/// What was not as promised, with the logs.
+/// A check failed. The message includes the logs.
 pub fn run(
     binary: &Path,
     options: &Options,
@@ -117,8 +121,8 @@ pub fn run(
         return Ok(End::Skipped(reason.to_owned()));
     };
     let mut network = Network::new(PLACEMENTS + STORES, filter)?;
-    // Clients work on a thread of their own, which the commands of the nemesis do not hold up.
-    // It is made here, inside the network.
+    // The clients run on their own thread, so that the nemesis's blocking commands do not delay
+    // them. The thread is created here to inherit the network namespace.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -176,7 +180,7 @@ async fn all(
     Ok(End::Done(reports, skipped))
 }
 
-/// Copies the history and the logs.
+/// Copies the history and the logs to `options.keep`, if it is set.
 fn keep(
     options: &Options,
     nemesis: Nemesis,
@@ -202,7 +206,7 @@ fn keep(
     copy().map_err(|error| format!("{}: {error}", dir.display()))
 }
 
-/// One nemesis at work.
+/// The state of a run with one nemesis.
 struct Run<'a> {
     options: &'a Options,
     nemesis: Nemesis,
@@ -262,8 +266,8 @@ impl Run<'_> {
         })
     }
 
-    /// Strikes for `time`, and then, within limits, until every required fault has fired and enough
-    /// operations have succeeded.
+    /// Injects faults for `time`. Then continues, up to a limit, until every required fault has
+    /// fired and enough operations have succeeded.
     async fn strike_for(
         &mut self,
         time: Duration,
@@ -274,7 +278,8 @@ impl Run<'_> {
         let late = end + time + FIRE_LIMIT;
         let is_done = |run: &Self| run.has_fired() && run.history.succeeded() >= succeeded_min;
         while Instant::now() < end || (Instant::now() < late && !is_done(self)) {
-            // Between two strikes there is weather to work in: a schedule, no wait for a condition.
+            // This pause lets the clients make progress between faults. It is part of the schedule,
+            // not a wait for a condition.
             let pause = Duration::from_millis(self.random.between(300, 2_500));
             sleep(pause.min(self.options.patience)).await;
             let mut scene = Scene {
@@ -297,7 +302,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// What fired as others saw it.
+    /// Records the faults that are only observable through their effect on clients.
     fn note_derived(&mut self, ahead_ms_max: u64) {
         if ahead_ms_max > AHEAD_MS_MIN {
             self.fired.insert("timestamps_ahead", ahead_ms_max);
@@ -312,7 +317,7 @@ impl Run<'_> {
         must.iter().all(|what| self.fired.contains_key(what))
     }
 
-    /// How long it takes until every part takes a write.
+    /// Returns the time until every part of the key space accepts a write.
     async fn recover(&self, placements: &[String]) -> Result<Duration, String> {
         let begin = Instant::now();
         let client = client_of(placements, self.options.recovery_limit);
@@ -325,7 +330,7 @@ impl Run<'_> {
                 loop {
                     let action = Action::Put(format!("after-{part}"));
                     let outcome = history.call(&client, 1_000 + part, &key, action).await;
-                    // A store says that its disk is full until it has looked again.
+                    // A store reports a full disk until it next checks its free space.
                     if outcome != checker::Outcome::DefinitelyNot || begin.elapsed() >= limit {
                         return (key, outcome);
                     }

@@ -1,4 +1,4 @@
-//! The command line, asked about a cluster of processes.
+//! Runs command-line tool commands against a cluster of processes.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use tokio::time::Instant;
 
 use super::{Cluster, Node};
 
-/// How long a cluster may take to get somewhere.
+/// Timeout for the cluster to reach an expected state.
 const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// Starts one member of placement and the first stores, and waits until all of them are up and
-    /// nothing is wrong.
+    /// Starts one placement member and the first `stores` stores, and waits until all are up and
+    /// the cluster is healthy.
     ///
     /// # Panics
-    /// That does not come to be.
+    /// A process cannot be started, or the cluster does not become healthy in time.
     pub fn start_stores(&mut self, stores: usize) {
         let first = (0..stores).map(Node::Store);
         for node in [Node::Placement(0)].into_iter().chain(first) {
@@ -27,10 +27,10 @@ impl Cluster {
         self.until(&["status"], |_| true);
     }
 
-    /// Runs the command line on this cluster; answers are JSON.
+    /// Runs the command-line tool against this cluster, with JSON output.
     ///
     /// # Panics
-    /// It cannot be run at all.
+    /// The tool cannot be started.
     pub fn ctl(&self, arguments: &[&str]) -> Output {
         let output = Command::new(self.binary())
             .args(["-u", &self.placements().join(",")])
@@ -45,10 +45,10 @@ impl Cluster {
         output.expect("the command line runs")
     }
 
-    /// What a command prints that has to succeed.
+    /// Runs a command that must succeed and returns its standard output.
     ///
     /// # Panics
-    /// It does not.
+    /// The command fails.
     pub fn done(&self, arguments: &[&str]) -> String {
         let output = self.ctl(arguments);
         let logs = || self.logs();
@@ -60,18 +60,19 @@ impl Cluster {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The JSON that a command prints which has to succeed. Its words are separated by spaces.
+    /// Runs a command that must succeed and parses its output as JSON. `line` is split into
+    /// arguments at spaces.
     ///
     /// # Panics
-    /// It does not succeed.
+    /// The command fails, or its output is not JSON.
     pub fn json(&self, line: &str) -> serde_json::Value {
         serde_json::from_str(&self.done(&line.split(' ').collect::<Vec<_>>())).expect(line)
     }
 
-    /// Runs a command that has to be refused with a sentence.
+    /// Runs a command that must exit with code 1 and an error message containing `sentence`.
     ///
     /// # Panics
-    /// It is not.
+    /// The exit code or the message differs.
     pub fn refused(&self, line: &str, sentence: &str) {
         let output = self.ctl(&line.split(' ').collect::<Vec<_>>());
         let told = String::from_utf8_lossy(&output.stderr);
@@ -81,10 +82,10 @@ impl Cluster {
         );
     }
 
-    /// Repeats a question until its answer is as wanted and its exit code is 0.
+    /// Repeats a command until it exits with code 0 and its output satisfies `wanted`.
     ///
     /// # Panics
-    /// That takes longer than a minute.
+    /// The condition is not met within a minute.
     pub fn until(&self, question: &[&str], wanted: impl Fn(&str) -> bool) {
         let begun = Instant::now();
         loop {

@@ -1,4 +1,5 @@
-//! Ids and timestamps drawn from placement, by the rules of its protocol.
+//! Allocates ids and timestamps from placement, and checks that ids are unique and timestamps
+//! increase.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,31 +14,31 @@ use tinykv_proto::pdpb::{AllocIdRequest, TsoRequest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long one answer may take before the leader is looked for again.
+/// Response timeout, after which the leader is looked up again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Between two attempts while no member leads.
+/// Pause between attempts while there is no leader.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Bits of a timestamp below its milliseconds.
+/// Number of low bits of a timestamp that hold its logical counter.
 const LOGICAL_BITS: u32 = 18;
 
-/// What was drawn.
+/// Statistics of the allocated ids and timestamps.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Drawn {
-    /// Ids, all different.
+    /// Number of ids, all distinct.
     pub ids: u64,
-    /// Timestamps, each above the one before.
+    /// Number of timestamps, each greater than the previous one.
     pub timestamps: u64,
-    /// How often a leader stopped answering.
+    /// Number of times that allocation from a leader ended, including the final stop.
     pub breaks: u64,
     /// The longest time without a timestamp, in milliseconds.
     pub longest_gap_ms: u64,
-    /// How far a timestamp was ahead of this machine's wall clock at most, in milliseconds.
+    /// The largest lead of a timestamp over the host's wall clock, in milliseconds.
     pub ahead_ms_max: u64,
 }
 
-/// A task that draws.
+/// A task that continuously allocates ids and timestamps.
 pub struct Drawing {
     stop: Arc<AtomicBool>,
     ahead_ms_max: Arc<AtomicU64>,
@@ -45,7 +46,7 @@ pub struct Drawing {
 }
 
 impl Drawing {
-    /// Begins to draw, from whichever member leads, with so long a pause after each draw.
+    /// Starts allocating from the current leader, sleeping for `pause` after each timestamp and id.
     pub fn start(placements: &[String], pause: Duration) -> Drawing {
         let stop = Arc::new(AtomicBool::new(false));
         let ahead_ms_max = Arc::new(AtomicU64::new(0));
@@ -67,15 +68,15 @@ impl Drawing {
         }
     }
 
-    /// How far a timestamp was ahead of this machine's wall clock at most, so far.
+    /// Returns the largest lead so far of a timestamp over the host's wall clock, in milliseconds.
     pub fn ahead_ms_max(&self) -> u64 {
         self.ahead_ms_max.load(Ordering::Relaxed)
     }
 
-    /// Ends it.
+    /// Stops the task and returns its statistics.
     ///
     /// # Errors
-    /// An id or timestamp repeated or went back, or nothing was drawn.
+    /// An id was repeated, a timestamp did not increase, or nothing was allocated.
     pub async fn stop(mut self) -> Result<Drawn, String> {
         self.stop.store(true, Ordering::Relaxed);
         let drawn = self.task.join_next().await;
@@ -95,7 +96,7 @@ struct Drawer {
     ids: BTreeSet<u64>,
     /// The last timestamp.
     last: u64,
-    /// When that was.
+    /// The time at which `last` was received.
     since: Instant,
     drawn: Drawn,
 }
@@ -114,7 +115,7 @@ impl Drawer {
         Ok(self.drawn)
     }
 
-    /// Draws until the leader does not answer any more.
+    /// Allocates from `leader` until it stops responding or the task is stopped.
     async fn draw_from(&mut self, link: &Link, leader: Leader) -> Result<(), String> {
         let mut client = PdClient::new(leader.channel);
         let request = TsoRequest {
@@ -123,7 +124,7 @@ impl Drawer {
             ..TsoRequest::default()
         };
         let stop = Arc::clone(&self.stop);
-        // One request after the other: each is sent once the answer to the one before is there.
+        // Each request is sent only after the response to the previous one has arrived.
         let (send, receive) = tokio::sync::mpsc::channel(1);
         let requests = tokio_stream::wrappers::ReceiverStream::new(receive);
         if send.send(request.clone()).await.is_err() {

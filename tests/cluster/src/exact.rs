@@ -1,8 +1,8 @@
-//! Load of which every call must succeed and every read must be fresh.
+//! A workload in which every call must succeed and no read may be stale.
 //!
-//! Each worker owns its keys: it puts a rising version under a key and reads it back, which must
-//! find that very version. A second client, with routes of its own, reads keys of all workers; it
-//! must never find an older version than one acknowledged before the read began.
+//! Each worker owns its keys. It writes an increasing version to a key and must read back exactly
+//! that version. A second client, with its own routes, reads the keys of all workers. It must never
+//! see a version older than one acknowledged before the read began.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,26 +13,26 @@ use tinykv_client::RawClient;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What the load saw.
+/// Statistics of the workload.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Exact {
-    /// Writes, all acknowledged.
+    /// Number of writes, all acknowledged.
     pub writes: u64,
-    /// Reads, all fresh.
+    /// Number of reads, none of them stale.
     pub reads: u64,
-    /// The longest call in milliseconds.
+    /// Duration of the slowest call, in milliseconds.
     pub slowest_ms: u64,
 }
 
-/// The keys of the load: `k000` to `k199`, so that regions can be cut between them.
+/// Returns a key of the workload, from `k000` to `k199`. Regions can be split between these keys.
 pub fn key(number: usize) -> String {
     format!("k{number:03}")
 }
 
-/// How many keys there are.
+/// Number of keys in the workload.
 pub const KEYS: usize = 200;
 
-/// The load at work.
+/// The running workload.
 pub struct ExactLoad {
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
@@ -40,11 +40,11 @@ pub struct ExactLoad {
 }
 
 impl ExactLoad {
-    /// Starts workers on one client and a reader on the other. First every key is written once, so
-    /// that all routes are known.
+    /// Starts the workers on `writing` and a reader on `reading`. Every key is first written and
+    /// read once, so that both clients have cached all routes.
     ///
     /// # Errors
-    /// A first write fails.
+    /// An initial write or read fails.
     pub async fn start(
         writing: &RawClient,
         reading: &RawClient,
@@ -80,15 +80,15 @@ impl ExactLoad {
         Ok(ExactLoad { stop, calls, tasks })
     }
 
-    /// Calls so far.
+    /// Returns the number of calls completed so far.
     pub fn calls(&self) -> u64 {
         self.calls.load(Ordering::Relaxed)
     }
 
-    /// Ends the load.
+    /// Stops the workload and returns its statistics.
     ///
     /// # Errors
-    /// The first call that failed, or was stale.
+    /// A call failed or a read was stale. The first such error is returned.
     pub async fn stop(mut self) -> Result<Exact, String> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Exact::default();
@@ -105,7 +105,7 @@ impl ExactLoad {
 /// One worker.
 struct AtWork {
     client: RawClient,
-    /// The last version acknowledged of each key.
+    /// The last acknowledged version of each key.
     floors: Arc<Vec<AtomicU64>>,
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,

@@ -1,26 +1,27 @@
-//! Control groups, which hold processes to a limit of memory as containers do.
+//! Control groups that limit the memory of processes, as containers do.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A control group of its own. Dropping it removes it; its processes have to be gone by then.
+/// A dedicated control group. Dropping it removes the group, so its processes must have exited
+/// first.
 #[derive(Debug)]
 pub(super) struct Group {
     path: PathBuf,
 }
 
-/// Where the groups of memory are, and the file with the limit: versions 1 and 2.
+/// The memory hierarchy's mount point and the name of the limit file, for cgroup v1 and v2.
 const HIERARCHIES: [(&str, &str); 2] = [
     ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
     ("/sys/fs/cgroup", "memory.max"),
 ];
 
 impl Group {
-    /// A group whose processes may take so much memory together.
+    /// Creates a group whose processes may use `bytes` of memory in total.
     ///
     /// # Errors
-    /// Why none can be made here: mostly, the caller is not root.
+    /// The group cannot be created, usually because the caller is not root.
     pub(super) fn with_memory(name: &str, bytes: u64) -> io::Result<Group> {
         let make = |(hierarchy, limit): (&str, &str)| {
             let path = Path::new(hierarchy).join(format!("{name}-{}", std::process::id()));
@@ -33,7 +34,7 @@ impl Group {
         make(first).or_else(|_: io::Error| make(second))
     }
 
-    /// The file into which a process writes itself to enter.
+    /// Returns the file that a process writes to in order to join the group.
     pub(super) fn entrance(&self) -> PathBuf {
         self.path.join("cgroup.procs")
     }

@@ -1,4 +1,4 @@
-//! Waiting until a cluster is whole, and finding out where its leaders are.
+//! Waits for a cluster to become fully replicated, and locates its leaders.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use tokio::time::{Instant, interval, timeout};
 
 use super::{Cluster, Node, http};
 
-/// How often the cluster is looked at.
+/// Interval between polls of the cluster's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long one look may take.
+/// Timeout of one poll.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The overview of whichever placement member answers.
+/// Returns the overview from the first placement member that responds without an error.
 pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
     for address in placements {
         let look = async {
@@ -43,7 +43,7 @@ pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
 /// Waits until `stores` stores are up and every region has a leader and all its replicas.
 ///
 /// # Errors
-/// What was wrong when the time was up.
+/// The timeout expired. The message describes the last observed state.
 pub async fn wait_until_whole(
     placements: &[String],
     stores: usize,
@@ -84,11 +84,11 @@ pub async fn wait_until_whole(
     }
 }
 
-/// Waits until a process calls itself healthy. A store does so from the next heartbeat on that
-/// placement answers.
+/// Waits until a process reports itself healthy. A store does so once placement has responded to
+/// its next heartbeat.
 ///
 /// # Errors
-/// What its page says when the time is up.
+/// The timeout expired. The message holds the last response from `/health`.
 pub async fn wait_until_healthy(address: &str, limit: Duration) -> Result<(), String> {
     let deadline = Instant::now() + limit;
     let mut look = interval(LOOK_INTERVAL);
@@ -102,7 +102,7 @@ pub async fn wait_until_healthy(address: &str, limit: Duration) -> Result<(), St
     }
 }
 
-/// The placement member that leads.
+/// Returns the placement leader.
 pub fn leading_member(cluster: &Cluster, whole: &OverviewResponse) -> Option<Node> {
     let leader = whole
         .members
@@ -116,7 +116,7 @@ pub fn leading_member(cluster: &Cluster, whole: &OverviewResponse) -> Option<Nod
     at.map(Node::Placement)
 }
 
-/// The process of a store.
+/// Returns the process of the store with this id.
 pub fn store_of(cluster: &Cluster, whole: &OverviewResponse, store_id: u64) -> Option<Node> {
     let mut stores = whole
         .stores
@@ -126,7 +126,7 @@ pub fn store_of(cluster: &Cluster, whole: &OverviewResponse, store_id: u64) -> O
     store_at(cluster, &store.address)
 }
 
-/// The store with this address.
+/// Returns the store with this address.
 pub fn store_at(cluster: &Cluster, address: &str) -> Option<Node> {
     let at = cluster.stores().iter().position(|store| store == address);
     at.map(Node::Store)

@@ -1,17 +1,17 @@
-//! The pages that processes serve beside gRPC.
+//! Fetches the HTTP pages that processes serve alongside gRPC.
 
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long one page may take.
+/// Timeout for fetching one page.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The body of a page.
+/// Fetches a page and returns its body.
 ///
 /// # Errors
-/// It could not be had in time, or its status is not 200.
+/// The request fails or times out, or the status is not 200.
 pub async fn get(address: &str, path: &str) -> Result<String, String> {
     let (status, body) = answer(address, path).await?;
     match status {
@@ -20,15 +20,15 @@ pub async fn get(address: &str, path: &str) -> Result<String, String> {
     }
 }
 
-/// The status and the body of a page.
+/// Fetches a page and returns its status and body.
 ///
 /// # Errors
-/// The process does not answer in time.
+/// The request fails or times out.
 pub async fn answer(address: &str, path: &str) -> Result<(u16, String), String> {
     let shown = format!("http://{address}{path}");
     let exchange = async {
         let mut connection = TcpStream::connect(address).await?;
-        // In version 1.0 an answer is never sent in chunks.
+        // HTTP/1.0 responses are never chunked.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
         connection.write_all(request.as_bytes()).await?;
         let mut answer = String::new();

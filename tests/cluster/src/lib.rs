@@ -1,10 +1,10 @@
-//! Clusters of real processes: started, killed, started again, and never left behind.
+//! Test clusters of real processes that can be started, killed and restarted, and are always
+//! cleaned up.
 //!
-//! Every role is the same binary under the hidden subcommand that the playground uses, too. Ports
-//! are free ones below the range from which the kernel picks ports for outgoing connections, so
-//! that a killed process finds its own port free again. Data lies in a temporary directory. A
-//! [`Site`] puts a process elsewhere: into another network namespace, onto another disk, under
-//! another clock.
+//! Every role runs the same binary, with the hidden subcommand that the playground also uses. Ports
+//! come from below the kernel's ephemeral range, so that a killed process finds its port free when
+//! it restarts. Data is stored in a temporary directory. A [`Site`] gives a process a different
+//! network namespace, disk or clock.
 
 pub mod abandon;
 pub mod chaos;
@@ -37,7 +37,7 @@ pub use site::{Output, Site};
 pub use skip::skip;
 pub use usage::Usage;
 
-/// Which process of a cluster, counted from 0 within its role.
+/// Identifies a process of a cluster by its role and its zero-based index within that role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Node {
     /// A placement member.
@@ -46,14 +46,14 @@ pub enum Node {
     Store(usize),
 }
 
-/// A cluster of processes. Dropping it kills what still runs and removes the data.
+/// A cluster of processes. Dropping it kills the running processes and removes their data.
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,
     dir: tempfile::TempDir,
     placements: Vec<Process>,
     stores: Vec<Process>,
-    /// Where each store speaks Redis's protocol.
+    /// The Redis protocol address of each store.
     resp: Vec<String>,
 }
 
@@ -64,27 +64,28 @@ struct Process {
     arguments: Vec<String>,
     data_dir: PathBuf,
     site: Site,
-    /// The program that it runs from its next start on.
+    /// The program to run at the next start.
     program: PathBuf,
     child: Option<Child>,
 }
 
-/// A process that is planned: where it listens and runs.
+/// The addresses and environment of a process that has yet to start.
 #[derive(Clone, Debug, Default)]
 pub struct Planned {
-    /// Where it serves, `IP:PORT`.
+    /// The address to listen on, as `IP:PORT`.
     pub address: String,
-    /// Where a store speaks Redis's protocol; none: nowhere.
+    /// A store's Redis protocol address; `None` disables the protocol.
     pub resp: Option<String>,
-    /// Where it runs.
+    /// The environment to run in.
     pub site: Site,
 }
 
 impl Cluster {
-    /// Plans a cluster; [`Cluster::start`] starts its processes. `binary` plays every role.
+    /// Configures a cluster that uses `binary` for every role. [`Cluster::start`] starts its
+    /// processes.
     ///
     /// # Errors
-    /// No temporary directory or no free ports.
+    /// The temporary directory cannot be created, or there are too few free ports.
     pub fn new(binary: &Path, placements: usize, stores: usize) -> io::Result<Cluster> {
         let mut ports = free_ports(placements + 2 * stores)?.into_iter();
         let mut address = || {
@@ -101,11 +102,11 @@ impl Cluster {
         Cluster::at(binary, &std::env::temp_dir(), placements, stores)
     }
 
-    /// The same of processes in places of their own; logs, and data that is to lie nowhere else,
-    /// in a new directory below `base`.
+    /// Configures a cluster with explicit addresses and sites. Logs and data are stored in a new
+    /// directory under `base`, unless a site overrides their location.
     ///
     /// # Errors
-    /// No new directory.
+    /// The directory cannot be created.
     pub fn at(
         binary: &Path,
         base: &Path,
@@ -174,7 +175,7 @@ impl Cluster {
         })
     }
 
-    /// Addresses of the placement members.
+    /// Returns the addresses of the placement members.
     pub fn placements(&self) -> Vec<String> {
         self.placements
             .iter()
@@ -182,7 +183,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Addresses of the stores.
+    /// Returns the addresses of the stores.
     pub fn stores(&self) -> Vec<String> {
         self.stores
             .iter()
@@ -190,17 +191,17 @@ impl Cluster {
             .collect()
     }
 
-    /// Where the stores speak Redis's protocol, in the same order.
+    /// Returns the Redis protocol addresses of the stores, in store order.
     pub fn resp(&self) -> &[String] {
         &self.resp
     }
 
-    /// The binary that plays every role.
+    /// Returns the binary that the cluster was created with.
     pub fn binary(&self) -> &Path {
         &self.binary
     }
 
-    /// Adds arguments to every store, for its next start.
+    /// Adds arguments to every store, effective at its next start.
     pub fn with_store_arguments(mut self, arguments: &[&str]) -> Cluster {
         for store in &mut self.stores {
             let more = arguments.iter().map(|argument| (*argument).to_owned());
@@ -209,7 +210,7 @@ impl Cluster {
         self
     }
 
-    /// All processes, placements first.
+    /// Returns all processes, placement members first.
     pub fn nodes(&self) -> Vec<Node> {
         let placements = (0..self.placements.len()).map(Node::Placement);
         placements
@@ -217,20 +218,20 @@ impl Cluster {
             .collect()
     }
 
-    /// Starts every process that does not run.
+    /// Starts every process that is not running.
     ///
     /// # Errors
-    /// The operating system could not start one.
+    /// A process cannot be spawned.
     pub fn start_all(&mut self) -> io::Result<()> {
         self.nodes()
             .into_iter()
             .try_for_each(|node| self.start(node))
     }
 
-    /// Starts a process; one that runs is left alone. It may not answer yet.
+    /// Starts a process unless it is already running. Does not wait for it to become ready.
     ///
     /// # Errors
-    /// The operating system could not start it.
+    /// The process cannot be spawned.
     pub fn start(&mut self, node: Node) -> io::Result<()> {
         let log = self.log(node);
         let process = self.process(node);
@@ -249,10 +250,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// `kill -9`, and waits until the process is gone. One that does not run is left alone.
+    /// Kills a process with SIGKILL and waits for it to exit. Does nothing if it is not running.
     ///
     /// # Errors
-    /// The operating system could not.
+    /// Killing or waiting for the process fails.
     pub fn kill(&mut self, node: Node) -> io::Result<()> {
         if let Some(mut child) = self.process(node).child.take() {
             child.kill()?;
@@ -261,10 +262,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// `kill -9` to every process before waiting for any of them.
+    /// Sends SIGKILL to all processes and then waits for them to exit.
     ///
     /// # Errors
-    /// The operating system could not.
+    /// Killing or waiting for a process fails.
     pub fn kill_all(&mut self) -> io::Result<()> {
         let mut children: Vec<Child> = self
             .placements
@@ -278,38 +279,38 @@ impl Cluster {
             .try_for_each(|child| child.wait().map(|_| ()))
     }
 
-    /// Where a process runs; what is changed counts from its next start on. Its data directory stays
-    /// where it is.
+    /// Returns the site of a process. Changes take effect at its next start, except that its data
+    /// directory never changes.
     pub fn site(&mut self, node: Node) -> &mut Site {
         &mut self.process(node).site
     }
 
-    /// Lets a process run another program from its next start on.
+    /// Sets the program that a process runs at its next start.
     pub fn set_program(&mut self, node: Node, program: &Path) {
         self.process(node).program = program.to_owned();
     }
 
-    /// The program a process runs, or is to run from its next start on.
+    /// Returns the program that a process is configured to run.
     pub fn program(&self, node: Node) -> &Path {
         &self.planned(node).program
     }
 
-    /// Where a process serves.
+    /// Returns the address that a process listens on.
     pub fn address(&self, node: Node) -> &str {
         &self.planned(node).address
     }
 
-    /// The id of a running process.
+    /// Returns the process id, or `None` if the process is not running.
     pub fn process_id(&self, node: Node) -> Option<u32> {
         self.planned(node).child.as_ref().map(Child::id)
     }
 
-    /// Where the data of a process lies.
+    /// Returns the data directory of a process.
     pub fn data_dir(&self, node: Node) -> &Path {
         &self.planned(node).data_dir
     }
 
-    /// Where the logs are.
+    /// Returns the directory that holds the logs.
     pub fn log_dir(&self) -> &Path {
         self.dir.path()
     }
@@ -317,23 +318,24 @@ impl Cluster {
     /// Sends a signal to a running process.
     ///
     /// # Errors
-    /// The process does not run, or the operating system refused.
+    /// The process is not running, or the signal cannot be sent.
     pub fn signal(&mut self, node: Node, signal: i32) -> io::Result<()> {
         let child = self.process(node).child.as_ref();
         let id = child
             .ok_or_else(|| io::Error::other("the process does not run"))?
             .id();
-        // SAFETY: the child was not waited for, so its id cannot name another process.
+        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
         match unsafe { libc::kill(id as libc::pid_t, signal) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
     }
 
-    /// Whether a process has ended by itself, and how. It counts as not running afterwards.
+    /// Returns the exit status of a process if it has exited on its own, and marks it as not
+    /// running.
     ///
     /// # Errors
-    /// The operating system could not say.
+    /// The status cannot be queried.
     pub fn ended(&mut self, node: Node) -> io::Result<Option<ExitStatus>> {
         let process = self.process(node);
         let Some(child) = &mut process.child else {
@@ -346,11 +348,11 @@ impl Cluster {
         Ok(status)
     }
 
-    /// Waits until a process has ended by itself, and says how. It counts as not running
-    /// afterwards.
+    /// Waits until a process exits on its own, marks it as not running, and returns its exit
+    /// status.
     ///
     /// # Errors
-    /// It does not run, or the operating system could not tell.
+    /// The process is not running, or waiting for it fails.
     pub async fn end_of(&mut self, node: Node) -> io::Result<ExitStatus> {
         let running = self.process(node).child.as_mut();
         let child = running.ok_or_else(|| io::Error::other("the process does not run"))?;
@@ -359,14 +361,14 @@ impl Cluster {
         Ok(status)
     }
 
-    /// The end of a process's log, for messages.
+    /// Returns the last `lines` lines of a process's log, for error messages.
     pub fn log_tail(&self, node: Node, lines: usize) -> String {
         let text = std::fs::read_to_string(self.log(node)).unwrap_or_default();
         let all: Vec<&str> = text.lines().collect();
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// The ends of all logs, for messages.
+    /// Returns the tails of all logs, for error messages.
     pub fn logs(&self) -> String {
         self.nodes()
             .into_iter()
@@ -397,7 +399,8 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // There is nobody left to tell, and the kernel kills what this could not.
+        // `drop` cannot report an error. The kernel kills any remaining process when its parent
+        // thread exits.
         let _ = self.kill_all();
     }
 }

@@ -1,8 +1,8 @@
-//! Load whose every acknowledged write is remembered.
+//! A write workload that records every acknowledged write.
 //!
-//! Each writer owns its keys and writes rising versions to them, one write at a time. What a key
-//! holds afterwards must lie between the last version acknowledged and the last one attempted
-//! whose fate is open: anything older is a lost write, anything else a wrong value.
+//! Each writer owns its keys and writes increasing versions to them, one write at a time.
+//! Afterwards, a key must hold its last acknowledged version, or a later one whose write had an
+//! unknown outcome. An older version is a lost write, and anything else is a wrong value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use tinykv_client::{Error, Options, RawClient};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What writers were told.
+/// The outcomes of the writes, as reported to the writers.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     keys: BTreeMap<Bytes, Versions>,
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// Writes that were certainly not applied.
+    /// Number of writes that were definitely not applied.
     pub refused: u64,
-    /// Writes whose fate was unknown.
+    /// Number of writes with an unknown outcome.
     pub undetermined: u64,
 }
 
-/// What may stand in a key.
+/// The versions that a key may validly hold.
 #[derive(Clone, Debug, Default)]
 struct Versions {
     acknowledged: u64,
-    /// Versions since then whose fate is open.
+    /// Later versions whose writes had an unknown outcome.
     open: Vec<u64>,
 }
 
@@ -58,10 +58,10 @@ impl Ledger {
         self.undetermined += other.undetermined;
     }
 
-    /// Reads every key back.
+    /// Reads back and checks every key, and returns the number of keys.
     ///
     /// # Errors
-    /// The first key that holds what it must not, or cannot be read.
+    /// A key holds an invalid value or cannot be read.
     pub async fn verify(&self, client: &RawClient) -> Result<usize, String> {
         let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
         for chunk in keys.chunks(500) {
@@ -94,7 +94,7 @@ impl Ledger {
     }
 }
 
-/// Writers at work.
+/// The running writers.
 pub struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: watch::Sender<u64>,
@@ -102,8 +102,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts writers on a client; each writes `keys` keys in turn until told to stop, or until
-    /// each key has been written once if `once` is set.
+    /// Starts `writers` writers on a client. Each cycles through `keys` keys until it is stopped,
+    /// or writes each key once if `once` is set.
     pub fn start(client: &RawClient, writers: usize, keys: u64, once: bool, life: u64) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = watch::Sender::new(0);
@@ -125,15 +125,15 @@ impl Load {
         }
     }
 
-    /// The writes that were acknowledged so far, to be waited for.
+    /// Returns a receiver that watches the number of acknowledged writes.
     pub fn acknowledged(&self) -> watch::Receiver<u64> {
         self.acknowledged.subscribe()
     }
 
-    /// Waits until so many writes were acknowledged.
+    /// Waits until at least `writes` writes have been acknowledged.
     ///
     /// # Errors
-    /// They were not, within the limit.
+    /// The count is not reached within `limit`.
     pub async fn reaches(&self, writes: u64, limit: Duration) -> Result<(), String> {
         let mut acknowledged = self.acknowledged();
         let reached = acknowledged.wait_for(|count| *count >= writes);
@@ -145,7 +145,7 @@ impl Load {
         }
     }
 
-    /// Waits for the writers' own end.
+    /// Waits for the writers to finish, without stopping them.
     pub async fn finish(mut self) -> Ledger {
         let mut ledger = Ledger::default();
         while let Some(written) = self.writers.join_next().await {
@@ -154,7 +154,7 @@ impl Load {
         ledger
     }
 
-    /// Tells the writers to stop and waits for the calls they are in.
+    /// Stops the writers and waits for their calls in flight.
     pub async fn stop(self) -> Ledger {
         self.stop.store(true, Ordering::Relaxed);
         self.finish().await
@@ -178,8 +178,7 @@ impl Writer {
             version += 1;
             for number in 0..self.keys {
                 let key = Bytes::from(format!("{}-{number:08}", self.name));
-                // A record that was certainly not written is written again; one whose fate is
-                // open is not.
+                // Retry a write that definitely failed, but not one with an unknown outcome.
                 while !self.stop.load(Ordering::Relaxed) {
                     let outcome = self.client.put(key.clone(), value(&key, version)).await;
                     ledger.record(&key, version, &outcome);
@@ -201,7 +200,7 @@ impl Writer {
     }
 }
 
-/// A value that names its key and version, so that no other is mistaken for it.
+/// Returns a value that embeds its key and version, so that it cannot be mistaken for another.
 fn value(key: &Bytes, version: u64) -> Bytes {
     let mut value = format!("{version}:").into_bytes();
     value.extend_from_slice(key);
@@ -215,7 +214,7 @@ fn version_of(key: &Bytes, found: &Bytes) -> Option<u64> {
     (value(key, version) == *found).then_some(version)
 }
 
-/// A client with a deadline that outlasts a fail-over.
+/// Connects a client whose calls time out after `deadline`, which should outlast a failover.
 ///
 /// # Errors
 /// No placement member could be reached.

@@ -1,4 +1,5 @@
-//! What operators ask of placement: splits, moves, leader transfers, each awaited to its end.
+//! Requests splits, merges, peer moves and leader transfers from placement, and waits for them to
+//! complete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,15 +17,16 @@ use tonic::transport::Channel;
 
 use super::health::overview;
 
-/// How often progress is looked at.
+/// Interval between progress checks.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// How long one question may take.
+/// Timeout of one request to placement.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Splits at raw keys, so that a region begins at each of them.
+/// Splits regions so that one starts at each of the given raw keys.
 ///
 /// # Errors
-/// A key at which no region begins when the time is up, and why as far as it is known.
+/// The timeout expired before a region started at one of the keys. The message includes the last
+/// known cause.
 pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Result<(), String> {
     let deadline = Instant::now() + limit;
     for key in keys {
@@ -52,7 +54,8 @@ pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Res
 /// Merges the region that begins at a raw key into the one before it.
 ///
 /// # Errors
-/// A region still begins there when the time is up, and why as far as it is known.
+/// No region ends at the key, or the merge did not complete in time. The message includes the last
+/// known cause.
 pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<(), String> {
     let before = |whole: &OverviewResponse| {
         let mut regions = whole.regions.iter().filter_map(|it| it.region.as_ref());
@@ -71,10 +74,10 @@ pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<
     until(placements, &request, is_merged, Instant::now() + limit).await
 }
 
-/// Splits at ascending routing keys that lie in one region, as many at once as placement takes.
+/// Splits one region at ascending routing keys, in the largest batches that placement accepts.
 ///
 /// # Errors
-/// Where a region does not begin when the time is up, and why as far as it is known.
+/// The timeout expired before all splits completed. The message includes the last known cause.
 pub async fn split_often(
     placements: &[String],
     keys: &[Bytes],
@@ -104,10 +107,10 @@ pub async fn split_often(
     Ok(())
 }
 
-/// Lets another store lead the region that contains a raw key.
+/// Transfers leadership of the region that contains a raw key to `store`.
 ///
 /// # Errors
-/// It does not lead when the time is up.
+/// The store did not become the leader in time.
 pub async fn transfer_leader(
     placements: &[String],
     key: &str,
@@ -129,7 +132,7 @@ pub async fn transfer_leader(
 /// Moves the peer of the region that contains a raw key from one store to another.
 ///
 /// # Errors
-/// It is not there when the time is up.
+/// The move did not complete in time.
 pub async fn move_peer(
     placements: &[String],
     key: &str,
@@ -154,7 +157,7 @@ pub async fn move_peer(
     until(placements, &request, moved, Instant::now() + limit).await
 }
 
-/// The region that contains a raw key.
+/// Returns the region that contains a raw key.
 pub fn region_of<'a>(whole: &'a OverviewResponse, key: &str) -> Option<&'a RegionStatus> {
     whole.regions.iter().find(|status| {
         let region = status.region.clone().unwrap_or_default();
@@ -162,8 +165,8 @@ pub fn region_of<'a>(whole: &'a OverviewResponse, key: &str) -> Option<&'a Regio
     })
 }
 
-/// Requests until what was wished for is there: placement may refuse at first (the region is busy, or
-/// changed meanwhile, or placement has no leader) or give up (a store died in the middle).
+/// Repeats a request until the overview satisfies `there`. Placement may reject the request (the
+/// region is busy or has changed, or placement has no leader) or abandon it (a store died midway).
 async fn until(
     placements: &[String],
     request: &AddOperatorRequest,
@@ -190,7 +193,7 @@ async fn until(
     }
 }
 
-/// Begins an operator; whichever member leads takes it.
+/// Submits an operator to each member in turn until the leader accepts it.
 async fn begin(
     placements: &[String],
     request: &AddOperatorRequest,
@@ -216,7 +219,7 @@ async fn begin(
     Err(last)
 }
 
-/// Waits for the end of an operator; says how it ended.
+/// Waits until an operator finishes or the deadline passes, and describes its state.
 async fn ended(placements: &[String], operator: OperatorStatus, deadline: Instant) -> String {
     let mut look = interval(LOOK_INTERVAL);
     let (id, mut status) = (operator.id, operator);
@@ -227,7 +230,7 @@ async fn ended(placements: &[String], operator: OperatorStatus, deadline: Instan
                 return format!("{}: {} ({})", now.kind, now.state, now.outcome);
             }
             Some(now) => status = now,
-            // A new leader of placement knows nothing of the operators of the old one.
+            // A new placement leader does not inherit the old leader's operators.
             None => return format!("{} was forgotten", status.kind),
         }
     }

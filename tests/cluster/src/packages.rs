@@ -1,13 +1,13 @@
-//! Real input: the package index of a Debian machine, as `apt-get update` has fetched it.
+//! Real-world input: the package index of a Debian host, as fetched by `apt-get update`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-/// Reads the lists of apt, compressed or not.
+/// The program that reads apt's package lists, whether or not they are compressed.
 const HELPER: &str = "/usr/lib/apt/apt-helper";
 
-/// The lists, in the order in which apt names them.
+/// The contents of the package lists, in the order in which apt reports them.
 #[derive(Clone, Debug, Default)]
 pub struct Packages {
     /// Name and record of every stanza.
@@ -15,10 +15,10 @@ pub struct Packages {
 }
 
 impl Packages {
-    /// Reads the lists of this machine, at most so many stanzas.
+    /// Reads up to `most` stanzas from the host's package lists.
     ///
     /// # Errors
-    /// Why there are none; one sentence.
+    /// The lists cannot be read or are empty. The message is one sentence.
     pub fn of_this_machine(most: usize) -> Result<Packages, String> {
         let names = output(
             "apt-get",
@@ -43,17 +43,17 @@ impl Packages {
         }
     }
 
-    /// How many stanzas there are.
+    /// Returns the number of stanzas.
     pub fn len(&self) -> usize {
         self.stanzas.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no stanzas.
     pub fn is_empty(&self) -> bool {
         self.stanzas.is_empty()
     }
 
-    /// Lines of key, tab, value, in the order of the lists: names may repeat.
+    /// Returns one tab-separated key-value line per stanza, in list order. Names may repeat.
     pub fn tsv(&self) -> Vec<u8> {
         let mut lines = Vec::new();
         for (name, record) in &self.stanzas {
@@ -62,7 +62,7 @@ impl Packages {
         lines
     }
 
-    /// What must come out again: one line for each name, by name, the last record of each.
+    /// Returns the expected export: one line per name with its last record, sorted by name.
     pub fn tsv_of_last(&self) -> Vec<u8> {
         let last: BTreeMap<&str, &str> = self
             .stanzas
@@ -76,7 +76,7 @@ impl Packages {
         lines
     }
 
-    /// Names that cut the input into so many parts of about the same size.
+    /// Returns names that split the input into `parts` parts of about equal size.
     pub fn borders(&self, parts: usize) -> Vec<String> {
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
         for (name, record) in &self.stanzas {
@@ -110,7 +110,7 @@ fn line(lines: &mut Vec<u8>, name: &str, record: &str) {
     lines.push(b'\n');
 }
 
-/// Name and text of each stanza.
+/// Returns the package name and text of each stanza.
 fn stanzas(list: &str) -> impl Iterator<Item = (String, String)> + '_ {
     list.split("\n\n").filter_map(|stanza| {
         let stanza = stanza.trim_matches('\n');
@@ -121,7 +121,7 @@ fn stanzas(list: &str) -> impl Iterator<Item = (String, String)> + '_ {
 }
 
 fn read(list: &Path) -> Result<String, String> {
-    // Compressed lists end with what they are compressed by; apt's own reader knows them all.
+    // The lists may use various compression formats, and apt's own reader supports them all.
     let name = list.to_string_lossy();
     output(HELPER, &["cat-file", &name])
 }

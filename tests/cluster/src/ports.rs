@@ -1,4 +1,4 @@
-//! Ports for processes that are started, killed and started again.
+//! Ports for processes that are started, killed and restarted.
 //!
 //! Such a port is unbound at times, so binding cannot reserve it. Instead, ports come from below the
 //! kernel's range for outgoing connections, and each test process claims them in blocks.
@@ -10,14 +10,14 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
 
-/// Below the ports for outgoing connections (32768 and up by default on Linux), and above the
-/// defaults of this project and of others.
+/// The ports to allocate from. They are below the ephemeral range (32768 and up by default on
+/// Linux), and above the default ports of this project and others.
 const PORTS: Range<u16> = 21_000..32_000;
 
-/// Ports in a block.
+/// Number of ports in a block.
 const BLOCK: u16 = 100;
 
-/// The blocks of this process.
+/// The blocks claimed by this process.
 struct Claimed {
     /// An abstract socket named after each block. The kernel releases it when the process ends.
     claims: Vec<UnixListener>,
@@ -34,7 +34,7 @@ static CLAIMED: Mutex<Claimed> = Mutex::new(Claimed {
 /// process or in another one.
 ///
 /// # Errors
-/// Every port of the range is taken.
+/// Every port in the range is in use.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
     let mut ports = Vec::with_capacity(count);

@@ -1,16 +1,17 @@
-//! Records for loads: key and value follow from a number, so that any of them can be checked.
+//! Records for workloads. The key and value are derived from a number, so that any record can be
+//! verified.
 
 use bytes::Bytes;
 
-/// Bytes of every value.
+/// Length of every value, in bytes.
 pub const VALUE_LEN: usize = 100;
 
-/// The key of a record: 16 hexadecimal digits. Numbers that follow each other lie far apart.
+/// Returns the key of a record, as 16 hexadecimal digits. Consecutive numbers map to distant keys.
 pub fn key(number: u64) -> Bytes {
     Bytes::from(format!("{:016x}", mixed(number)))
 }
 
-/// The value of a record: [`VALUE_LEN`] bytes that do not compress.
+/// Returns the value of a record: [`VALUE_LEN`] incompressible bytes.
 pub fn value(number: u64) -> Bytes {
     let words = (1..).map(|word| mixed(number ^ mixed(word)).to_le_bytes());
     words.flatten().take(VALUE_LEN).collect()

@@ -1,4 +1,5 @@
-//! Moves and leader transfers to whichever store fits, beside those that placement makes by itself.
+//! Moves peers and transfers leadership to any suitable store, concurrently with placement's own
+//! scheduling.
 
 use std::time::Duration;
 
@@ -8,13 +9,14 @@ use tokio::time::{Instant, interval};
 use super::health::overview;
 use super::operator::{LOOK_INTERVAL, move_peer, region_of, transfer_leader};
 
-/// How long one choice of stores is pursued.
+/// Timeout of one attempt, after which the stores are chosen again.
 const CHOICE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Lets any follower lead the region that contains a raw key. Returns the store that led before.
+/// Transfers leadership of the region that contains a raw key to any follower. Returns the store id
+/// of the previous leader.
 ///
 /// # Errors
-/// No follower has taken over when the time is up.
+/// No follower became the leader in time.
 pub async fn transfer_to_follower(
     placements: &[String],
     key: &str,
@@ -29,11 +31,11 @@ pub async fn transfer_to_follower(
     .await
 }
 
-/// Moves a peer of the region that contains a raw key to a store that has none: the peer on `preferred`,
-/// as long as there is one.
+/// Moves a peer of the region that contains a raw key to a store without one. Moves the peer on
+/// `preferred` if there is one, and the leader otherwise.
 ///
 /// # Errors
-/// No peer has moved when the time is up.
+/// No peer moved in time.
 pub async fn move_to_free_store(
     placements: &[String],
     key: &str,
@@ -54,16 +56,17 @@ pub async fn move_to_free_store(
     .await
 }
 
-/// The stores of one region.
+/// The stores that host one region.
 struct Layout {
     leader: u64,
     peers: Vec<u64>,
-    /// A store without a peer.
+    /// A store that has no peer of the region.
     free: Option<u64>,
 }
 
-/// Makes a change by the region's present layout. Placement moves peers by itself, which can make a choice
-/// of stores impossible for good, so each attempt chooses anew.
+/// Retries `change` with the region's current layout until it succeeds or `limit` expires. Each
+/// attempt fetches the layout again, because placement's own moves can permanently invalidate a
+/// choice of stores.
 async fn with_fresh_layout<T>(
     placements: &[String],
     key: &str,

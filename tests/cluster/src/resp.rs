@@ -1,41 +1,41 @@
-//! A client of Redis's protocol that does no more than send and read, to see what is really sent.
+//! A minimal Redis protocol client, which exposes exactly the replies that the server sends.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// How long an answer may take: longer than any deadline of the store.
+/// Timeout for a reply. It exceeds all of the store's deadlines.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a server answers.
+/// A reply from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// `+`
+    /// A simple string (`+`).
     Simple(String),
-    /// `-`
+    /// An error (`-`).
     Error(String),
-    /// `:`
+    /// An integer (`:`).
     Integer(i64),
-    /// `$`, and `=` of the newer protocol.
+    /// A bulk string (`$`) or a RESP3 verbatim string (`=`).
     Bulk(Vec<u8>),
-    /// `$-1`, `*-1` and `_`.
+    /// A null (`$-1`, `*-1` or `_`).
     Null,
-    /// `*`, and `%` of the newer protocol in one row.
+    /// An array (`*`) or a flattened RESP3 map (`%`).
     Array(Vec<Answer>),
 }
 
 impl Answer {
-    /// Text as bytes.
+    /// Returns a bulk string reply.
     pub fn bulk(text: impl AsRef<[u8]>) -> Answer {
         Answer::Bulk(text.as_ref().to_vec())
     }
 
-    /// `+OK`
+    /// Returns the reply `+OK`.
     pub fn ok() -> Answer {
         Answer::Simple("OK".to_owned())
     }
 
-    /// Whether it is an error that begins with these words.
+    /// Returns whether this is an error that starts with `beginning`.
     pub fn is_error(&self, beginning: &str) -> bool {
         matches!(self, Answer::Error(text) if text.starts_with(beginning))
     }
@@ -48,10 +48,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// Nobody listens.
+    /// The connection cannot be established.
     pub fn open(address: &str) -> io::Result<Connection> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -62,28 +62,28 @@ impl Connection {
         })
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
-    /// The connection is gone.
+    /// The connection is closed.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.get_mut().write_all(bytes)
     }
 
-    /// Sends a command and reads its answer.
+    /// Sends a command and reads its reply.
     ///
     /// # Errors
-    /// The connection is gone, or the answer is none.
+    /// The connection is closed, or the reply is malformed.
     pub fn call(&mut self, words: &[&str]) -> io::Result<Answer> {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         self.send(&command(&words))?;
         self.read()
     }
 
-    /// Reads one answer.
+    /// Reads one reply.
     ///
     /// # Errors
-    /// The connection is gone, or the answer is none.
+    /// The connection is closed, or the reply is malformed.
     pub fn read(&mut self) -> io::Result<Answer> {
         let line = self.line()?;
         let number = || {
@@ -111,10 +111,11 @@ impl Connection {
         }
     }
 
-    /// Whether the other side has closed; waits for what it does next.
+    /// Waits until the server sends data or closes the connection, and returns whether it closed
+    /// it.
     ///
     /// # Errors
-    /// It does nothing.
+    /// The server does neither before the timeout.
     pub fn is_closed(&mut self) -> io::Result<bool> {
         Ok(self.stream.fill_buf()?.is_empty())
     }
@@ -141,7 +142,7 @@ impl Connection {
     }
 }
 
-/// A command as it goes over the wire.
+/// Encodes a command in the wire format.
 pub fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {

@@ -1,4 +1,4 @@
-//! What the stores of a cluster go through while clients write.
+//! Fault and load scenarios that run against a cluster of real processes.
 
 mod connections;
 mod container;
@@ -40,28 +40,29 @@ use std::time::Duration;
 use super::Cluster;
 use super::health::wait_until_whole;
 
-/// How long a cluster may take to become whole.
+/// Timeout for a cluster to become fully replicated.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// A cluster of one placement member and three stores, whole.
+/// Starts one placement member and three stores, and waits until the cluster is fully replicated.
 async fn whole_cluster(binary: &Path) -> Result<Cluster, String> {
     start(Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?).await
 }
 
-/// Starts a cluster and waits until it is whole.
+/// Starts a cluster and waits until it is fully replicated.
 ///
 /// # Errors
-/// What is missing, and the logs.
+/// A process cannot be started, or the wait times out. The timeout message includes the cluster's
+/// state and logs.
 pub async fn start(mut cluster: Cluster) -> Result<Cluster, String> {
     cluster.start_all().map_err(|error| error.to_string())?;
     wait(&mut cluster).await?;
     Ok(cluster)
 }
 
-/// Waits until it is whole again.
+/// Waits until all stores are up and every region has a leader and all its replicas.
 ///
 /// # Errors
-/// What is missing, and the logs.
+/// The wait times out. The message includes the cluster's state and logs.
 pub async fn wait(
     cluster: &mut Cluster,
 ) -> Result<tinykv_proto::placement::OverviewResponse, String> {

@@ -1,4 +1,4 @@
-//! Where a process of a cluster runs and what surrounds it.
+//! The environment in which a cluster's process runs.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -7,40 +7,40 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where a process runs. The default is this machine as it is.
+/// The environment of a process. By default, it inherits the caller's.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
-    /// Its data directory; none: beside those of the others.
+    /// The data directory; `None` places it in the cluster's directory.
     pub data_dir: Option<PathBuf>,
-    /// The file that stands for its network namespace; none: the caller's.
+    /// The file of the network namespace to enter; `None` keeps the caller's namespace.
     pub namespace: Option<PathBuf>,
-    /// Variables added to its environment.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// Seconds by which its monotonic clocks are ahead, in a time namespace of its own; none: the
+    /// Seconds to add to the monotonic clocks, using a new time namespace; `None` keeps the
     /// caller's clocks.
     pub clock_ahead: Option<u64>,
-    /// Where it writes its log.
+    /// The destination of the log.
     pub output: Output,
-    /// Limits of open files, soft and hard; none: the caller's.
+    /// The soft and hard limits on open files; `None` keeps the caller's limits.
     pub open_files_max: Option<(u64, u64)>,
-    /// The file by which it enters a control group; none: the caller's group.
+    /// The `cgroup.procs` file of the control group to join; `None` keeps the caller's group.
     pub control_group: Option<PathBuf>,
 }
 
-/// Where the standard output and error of a process go.
+/// The destination of a process's standard output and standard error.
 #[derive(Clone, Debug, Default)]
 pub enum Output {
-    /// To a file beside those of the other processes.
+    /// A file in the cluster's directory, next to the other logs.
     #[default]
     Beside,
-    /// To this file.
+    /// The given file.
     File(PathBuf),
-    /// Into a pipe that has no reader.
+    /// A pipe that has no reader.
     ClosedPipe,
 }
 
 impl Output {
-    /// The file, if there is one; `beside` is where the others are.
+    /// Returns the configured log file, or `beside` if there is none.
     pub(crate) fn file(&self, beside: PathBuf) -> PathBuf {
         match self {
             Output::File(path) => path.clone(),
@@ -48,7 +48,7 @@ impl Output {
         }
     }
 
-    /// Both ends for a command.
+    /// Opens the standard output and standard error for a command.
     pub(crate) fn open(&self, file: &Path) -> io::Result<(Stdio, Stdio)> {
         if matches!(self, Output::ClosedPipe) {
             let (_, writer) = io::pipe()?;
@@ -60,7 +60,8 @@ impl Output {
 }
 
 impl Site {
-    /// Lets the command begin there. Should the calling thread die, the process does, too.
+    /// Configures `command` to run in this environment. The process is killed if the thread that
+    /// spawns it exits.
     pub(crate) fn prepare(&self, command: &mut Command) -> io::Result<()> {
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let namespace = self.namespace.as_ref().map(File::open).transpose()?;
@@ -73,8 +74,8 @@ impl Site {
         let control_group = control_group
             .map(|path| File::options().write(true).open(path))
             .transpose()?;
-        // SAFETY: between fork and exec only system calls are made, on memory that was allocated
-        // before the fork.
+        // SAFETY: between fork and exec, the closure only makes system calls, on memory that was
+        // allocated before the fork.
         unsafe {
             command.pre_exec(move || {
                 succeeded(libc::prctl(
@@ -82,7 +83,7 @@ impl Site {
                     libc::SIGKILL as libc::c_ulong,
                 ))?;
                 if let Some(mut group) = control_group.as_ref() {
-                    // The process that writes.
+                    // `0` refers to the writing process.
                     group.write_all(b"0")?;
                 }
                 if let Some(limit) = &open_files {

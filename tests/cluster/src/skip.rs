@@ -1,11 +1,11 @@
-//! Reports the tests that this machine cannot run.
+//! Reports the tests that the host cannot run.
 
 use std::io::Write;
 
 /// If this variable is set, a skip fails the test. `.ci/run` and `.ci/long` set it.
 const NO_SKIPS: &str = "TINYKV_TEST_NO_SKIPS";
 
-/// Reports that `what` is not tested on this machine, in a line that begins with `SKIPPED`.
+/// Reports that `what` cannot be tested on this host, in a line that begins with `SKIPPED`.
 ///
 /// The line goes straight to standard error, because the test harness hides the output of
 /// `println!` and `eprintln!` in tests that pass.

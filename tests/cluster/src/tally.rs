@@ -1,4 +1,4 @@
-//! What calls took, and whether there was a second in which none ended.
+//! Records call latencies, and detects seconds in which no call completed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-/// Calls of one kind, counted by everybody who makes them.
+/// Statistics for one kind of call, shared by all callers.
 #[derive(Debug)]
 pub struct Tally {
     counts: Mutex<Counts>,
@@ -15,44 +15,44 @@ pub struct Tally {
 #[derive(Debug)]
 struct Counts {
     begin: Instant,
-    /// What each call took, in microseconds.
+    /// The latency of each call, in microseconds.
     took: Vec<u32>,
-    /// Calls that ended in each second since the beginning.
+    /// Number of items completed in each second since `begin`.
     per_second: Vec<u64>,
-    /// What the calls were about: one each, or as many as a batch holds.
+    /// Total number of items: one per call, or the batch size for a batch.
     items: u64,
 }
 
-/// A stretch of time.
+/// Statistics of the calls in one measurement interval.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Stretch {
-    /// How long it was.
+    /// Length of the interval.
     pub seconds: f64,
-    /// Calls that ended in it.
+    /// Number of calls that completed in the interval.
     pub calls: u64,
-    /// What they were about: one each, or as many as a batch holds.
+    /// Total number of items: one per call, or the batch size for a batch.
     pub items: u64,
-    /// The middle one of what they took, in microseconds.
+    /// Median latency, in microseconds.
     pub p50_us: u32,
-    /// What 99 of 100 did not exceed.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: u32,
-    /// The longest.
+    /// Maximum latency, in microseconds.
     pub longest_us: u32,
-    /// Whole seconds in which no call ended.
+    /// Number of whole seconds in which no call completed.
     pub seconds_without: u64,
-    /// The fewest items of a whole second.
+    /// The lowest number of items completed in any whole second.
     pub least_items_per_second: u64,
 }
 
 impl Tally {
-    /// Nothing counted yet; the first stretch begins now.
+    /// Creates an empty tally and starts its first interval.
     pub fn new() -> Tally {
         Tally {
             counts: Mutex::new(Counts::new()),
         }
     }
 
-    /// Counts a call that began then and has ended now.
+    /// Records a call that started at `begin` and has just completed.
     pub fn ended(&self, begin: Instant, items: u64) {
         let took = begin.elapsed();
         let mut counts = self.counts();
@@ -60,12 +60,12 @@ impl Tally {
         counts.add(at, took, items);
     }
 
-    /// What was counted so far in this stretch.
+    /// Returns the number of items recorded so far in this interval.
     pub fn items(&self) -> u64 {
         self.counts().items
     }
 
-    /// Ends the stretch, and begins the next one.
+    /// Returns the statistics of the current interval and starts the next one.
     pub fn take(&self) -> Stretch {
         let counts = std::mem::replace(&mut *self.counts(), Counts::new());
         let lasted = counts.begin.elapsed();
@@ -106,7 +106,7 @@ impl Counts {
 
     fn stretch(mut self, lasted: Duration) -> Stretch {
         self.took.sort_unstable();
-        // The last second is not a whole one.
+        // Discard the last second, which is incomplete.
         self.per_second.resize(lasted.as_secs() as usize, 0);
         Stretch {
             seconds: lasted.as_secs_f64(),
@@ -121,7 +121,8 @@ impl Counts {
     }
 }
 
-/// The smallest value that is not exceeded by `percent` of the sorted values; 0 of none.
+/// Returns the `percent`-th percentile of `sorted` by the nearest-rank method, or the default value
+/// (zero) if it is empty.
 pub fn percentile<T: Copy + Default>(sorted: &[T], percent: usize) -> T {
     match sorted.len() {
         0 => T::default(),
@@ -129,7 +130,7 @@ pub fn percentile<T: Copy + Default>(sorted: &[T], percent: usize) -> T {
     }
 }
 
-/// As milliseconds, for figures.
+/// Converts a duration to milliseconds, for reports.
 pub fn in_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

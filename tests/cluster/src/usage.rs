@@ -1,27 +1,27 @@
-//! What a process costs, as the kernel counts it.
+//! The resource usage of a process, as reported by the kernel.
 
 use std::io;
 use std::time::Duration;
 
-/// What a process has used so far, and holds.
+/// The CPU time and memory usage of a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Time on a processor, its own and the kernel's on its behalf.
+    /// Total user and system CPU time.
     pub cpu: Duration,
-    /// Bytes of memory that are resident.
+    /// Current resident memory, in bytes.
     pub resident_bytes: u64,
-    /// The most that were.
+    /// Peak resident memory, in bytes.
     pub resident_peak_bytes: u64,
 }
 
-/// Clock ticks a second in what `/proc` tells, on every Linux of today.
+/// Clock ticks per second in `/proc`, on all current Linux systems.
 const TICKS_PER_SECOND: u64 = 100;
 
 impl Usage {
-    /// Looks at a running process.
+    /// Reads the usage of a running process.
     ///
     /// # Errors
-    /// It does not run, or `/proc` is not as `proc(5)` has it.
+    /// The process is not running, or its `/proc` files do not match `proc(5)`.
     pub fn of(process_id: u32) -> io::Result<Usage> {
         let stat = std::fs::read_to_string(format!("/proc/{process_id}/stat"))?;
         let status = std::fs::read_to_string(format!("/proc/{process_id}/status"))?;
@@ -36,7 +36,8 @@ impl Usage {
     }
 }
 
-/// Fields 14 and 15. The second may contain anything, but ends with the last parenthesis.
+/// Sums fields 14 and 15 (`utime` and `stime`). Field 2 may contain any character, but ends at the
+/// last parenthesis.
 fn cpu(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

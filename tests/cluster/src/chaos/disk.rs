@@ -1,4 +1,4 @@
-//! Small file systems of the run's own, in files: they lose power and fill up.
+//! Small file systems in image files, used to inject power loss and full disks.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -10,22 +10,22 @@ use tinykv_env::OsEnv;
 use super::network::{is_alive, owner};
 use super::tool::{find, run};
 
-/// Both ext4 and xfs know this call: from now on nothing reaches the disk, as if power was cut.
-/// `_IOR('X', 125, u32)`.
+/// The shutdown ioctl of ext4 and xfs, `_IOR('X', 125, u32)`. It blocks all further writes to the
+/// disk, like a power cut.
 const SHUT_DOWN: libc::c_ulong = 0x8004_587d;
 
-/// Not even what the file system's own journal has yet to write.
+/// Flag for `SHUT_DOWN` that also discards pending writes of the file system's journal.
 const WITHOUT_JOURNAL: u32 = 2;
 
-/// How large a file system is. Logs are reserved ahead and writes are refused below 128 MiB of
-/// free space, so it must be a few times that.
+/// Size of a file system, in bytes. Stores preallocate their logs and reject writes below 128 MiB
+/// of free space, so the size must be a few times that.
 const SIZE: u64 = 640 << 20;
 
-/// Below this many bytes a disk is as good as full.
+/// A disk with fewer free bytes than this counts as full.
 const SMALL: u64 = 4_096;
 
-/// How btrfs calls the quota group of the first subvolume, which holds the data. That of the whole file
-/// system would not do: once it is full its limit cannot be lifted.
+/// The btrfs quota group of the first subvolume, which holds the data. The group of the whole file
+/// system is unsuitable, because its limit cannot be lifted once it is full.
 const DATA_GROUP: &str = "0/256";
 
 /// A kind of file system.
@@ -35,7 +35,7 @@ pub(super) enum Kind {
     Ext4,
     /// xfs.
     Xfs,
-    /// btrfs, with a quota that limits nothing yet.
+    /// btrfs, with quotas enabled and no initial limit.
     Btrfs,
 }
 
@@ -48,7 +48,7 @@ impl Kind {
         }
     }
 
-    /// What is missing to make one.
+    /// Returns a message if the program that creates this file system is not installed.
     pub(super) fn lacks(self) -> Option<String> {
         let package = match self {
             Kind::Ext4 => "e2fsprogs",
@@ -74,7 +74,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Makes one below a directory and mounts it.
+    /// Creates a file system in an image file under `dir` and mounts it.
     pub(super) fn new(dir: &Path, name: &str, kind: Kind) -> Result<Disk, String> {
         let mut disk = Disk {
             image: dir.join(format!("{name}.image")),
@@ -95,12 +95,12 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where data lies on it.
+    /// Returns the data directory on this file system.
     pub(super) fn data_dir(&self) -> PathBuf {
         self.mount.join("data")
     }
 
-    /// Mounts it again.
+    /// Mounts the file system.
     pub(super) fn mount(&mut self) -> Result<(), String> {
         let (image, mount) = (self.image.to_string_lossy(), self.mount.to_string_lossy());
         run("mount", &["-o", "loop", &image, &mount])?;
@@ -108,24 +108,24 @@ impl Disk {
         Ok(())
     }
 
-    /// Unmounts it; nobody may use it.
+    /// Unmounts the file system, which must not be in use.
     pub(super) fn unmount(&mut self) -> Result<(), String> {
         run("umount", &[&self.mount.to_string_lossy()])?;
         self.mounted = false;
         Ok(())
     }
 
-    /// From now on nothing is written.
+    /// Simulates a power cut: no further write reaches the disk.
     pub(super) fn cut_power(&self) -> Result<(), String> {
         let dir = File::open(&self.mount).map_err(|error| error.to_string())?;
-        // SAFETY: the call reads one number, which outlives it.
+        // SAFETY: the ioctl only reads one `u32`, which outlives the call.
         match unsafe { libc::ioctl(dir.as_raw_fd(), SHUT_DOWN, &WITHOUT_JOURNAL) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error().to_string()),
         }
     }
 
-    /// Fills it until so many bytes are free; 0: none at all.
+    /// Fills the file system until only `leave` bytes are free.
     pub(super) fn fill(&self, leave: u64) -> Result<(), String> {
         let failed = |error: io::Error| format!("filling the disk: {error}");
         let ballast = OpenOptions::new()
@@ -133,7 +133,8 @@ impl Disk {
             .append(true)
             .open(self.ballast())
             .map_err(failed)?;
-        // First in large pieces that need not be written, then byte by byte up to the brim.
+        // Allocate large extents first, which needs no writes. If `leave` is 0, writes fill the
+        // rest.
         let (mut end, mut piece) = (0, SIZE);
         while piece >= SMALL {
             let more = piece.min(self.free()?.saturating_sub(leave)) & !(SMALL - 1);
@@ -151,7 +152,7 @@ impl Disk {
         write_until_full(&ballast).map_err(failed)
     }
 
-    /// Limits the data on a btrfs to what it takes and so many bytes more; none: no limit.
+    /// Sets the btrfs quota to the current usage plus `more` bytes. `None` removes the limit.
     pub(super) fn limit(&self, more: Option<u64>) -> Result<(), String> {
         let mount = self.mount.to_string_lossy();
         let limit = match more {
@@ -169,7 +170,7 @@ impl Disk {
         run("btrfs", &["qgroup", "limit", &limit, DATA_GROUP, &mount]).map(|_| ())
     }
 
-    /// Frees what [`Disk::fill`] took.
+    /// Frees the space allocated by [`Disk::fill`].
     pub(super) fn empty(&self) -> Result<(), String> {
         match std::fs::remove_file(self.ballast()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
@@ -181,21 +182,21 @@ impl Disk {
         self.mount.join("ballast")
     }
 
-    /// Bytes that are free.
+    /// Returns the free space in bytes.
     fn free(&self) -> Result<u64, String> {
         let free = OsEnv::shared().available_space(&self.mount);
         free.map_err(|error| error.to_string())
     }
 }
 
-/// A disk for the log of one process, in memory and small. Dropping it unmounts it.
+/// A small in-memory file system for the log of one process. Dropping it unmounts it.
 #[derive(Debug)]
 pub(super) struct LogDisk {
     mount: PathBuf,
 }
 
 impl LogDisk {
-    /// Makes one below a directory.
+    /// Mounts a new tmpfs under `dir`.
     pub(super) fn new(dir: &Path, name: &str) -> Result<LogDisk, String> {
         let mount = dir.join(name);
         std::fs::create_dir(&mount).map_err(|error| error.to_string())?;
@@ -207,19 +208,19 @@ impl LogDisk {
         Ok(LogDisk { mount })
     }
 
-    /// The log on it.
+    /// Returns the path of the log file.
     pub(super) fn log(&self) -> PathBuf {
         self.mount.join("log")
     }
 
-    /// Fills it to the brim.
+    /// Fills the file system completely.
     pub(super) fn fill(&self) -> Result<(), String> {
         let ballast = File::create(self.mount.join("ballast"));
         let written = ballast.and_then(|ballast| write_until_full(&ballast));
         written.map_err(|error| format!("filling the disk of a log: {error}"))
     }
 
-    /// Frees what [`LogDisk::fill`] took.
+    /// Frees the space allocated by [`LogDisk::fill`].
     pub(super) fn empty(&self) -> Result<(), String> {
         std::fs::remove_file(self.mount.join("ballast")).map_err(|error| error.to_string())
     }
@@ -227,7 +228,7 @@ impl LogDisk {
 
 impl Drop for LogDisk {
     fn drop(&mut self) {
-        // The next run removes what is left.
+        // If this fails, the next run removes the mount.
         let _ = run("umount", &["-l", &self.mount.to_string_lossy()]);
     }
 }
@@ -245,14 +246,15 @@ fn write_until_full(mut file: &File) -> io::Result<()> {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.mounted && self.unmount().is_err() {
-            // It vanishes once its last user ends; the next run removes what is left.
+            // A lazy unmount completes when the last user exits. The next run removes any
+            // leftovers.
             let _ = run("umount", &["-l", &self.mount.to_string_lossy()]);
         }
         let _ = std::fs::remove_file(&self.image);
     }
 }
 
-/// Unmounts and removes what is left of runs that were killed.
+/// Unmounts and removes the file systems left behind by killed runs.
 pub(super) fn remove_leftovers() {
     for entry in std::fs::read_dir(std::env::temp_dir())
         .into_iter()
@@ -268,7 +270,7 @@ pub(super) fn remove_leftovers() {
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
             if mount.starts_with(&dir) {
-                // What cannot be removed now will be seen by the next run.
+                // If this fails, the next run retries.
                 let _ = run("umount", &["-l", mount]);
             }
         }

@@ -1,18 +1,18 @@
-//! Dropping packets that enter a namespace, and counting them.
+//! Drops and counts the packets that enter a network namespace.
 
 use super::tool::{find, run, run_with_input};
 
-/// What drops the packets.
+/// The tool that configures the kernel's packet filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Filter {
-    /// The kernel's packet filter, by `nft`.
+    /// The `nft` program.
     Nft,
-    /// The same, by `iptables`.
+    /// The `iptables` program.
     Iptables,
 }
 
 impl Filter {
-    /// The one this machine has.
+    /// Returns the installed tool, preferring `nft`.
     pub(super) fn of_this_machine() -> Option<Filter> {
         let works = |filter: &Filter| match filter {
             Filter::Nft => find("nft").is_some(),
@@ -21,7 +21,7 @@ impl Filter {
         [Filter::Nft, Filter::Iptables].into_iter().find(works)
     }
 
-    /// Makes a namespace ready.
+    /// Creates the filter chain in a namespace, if the tool needs one.
     pub(super) fn prepare(self, namespace: &str) -> Result<(), String> {
         match self {
             Filter::Nft => nft(
@@ -32,7 +32,7 @@ impl Filter {
         }
     }
 
-    /// Drops what comes from these addresses.
+    /// Drops incoming packets from the addresses in `from`.
     pub(super) fn drop_from(self, namespace: &str, from: &[String]) -> Result<(), String> {
         match self {
             Filter::Nft => {
@@ -47,7 +47,7 @@ impl Filter {
         }
     }
 
-    /// Drops nothing any more; how many packets it had dropped.
+    /// Removes all drop rules and returns the number of packets that they dropped.
     pub(super) fn clear(self, namespace: &str) -> Result<u64, String> {
         match self {
             Filter::Nft => {
@@ -76,7 +76,7 @@ fn inside(namespace: &str, program: &str, arguments: &[&str]) -> Result<String, 
     )
 }
 
-/// `… counter packets 12 bytes 720 drop`
+/// Sums the packet counts in lines such as `… counter packets 12 bytes 720 drop`.
 fn counted_by_nft(list: &str) -> u64 {
     list.lines()
         .filter_map(|line| line.split_once("packets ")?.1.split(' ').next())
@@ -84,7 +84,7 @@ fn counted_by_nft(list: &str) -> u64 {
         .sum()
 }
 
-/// `    12      720 DROP       all  --  *      *       10.77.0.1            0.0.0.0/0`
+/// Sums the packet counts in lines such as `12 720 DROP all -- * * 10.77.0.1 0.0.0.0/0`.
 fn counted_by_iptables(list: &str) -> u64 {
     list.lines()
         .filter(|line| line.contains("DROP"))

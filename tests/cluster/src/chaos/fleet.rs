@@ -1,4 +1,5 @@
-//! The cluster under test: three placement members and five stores, each in a place of its own.
+//! The cluster under test: three placement members and five stores, each in its own network
+//! namespace.
 
 use std::path::Path;
 
@@ -12,36 +13,38 @@ use crate::{Cluster, Node, Output, Planned, Site};
 use super::disk::{Disk, Kind, LogDisk};
 use super::network::{Network, is_alive, prefix};
 
-/// Placement members.
+/// Number of placement members.
 pub(super) const PLACEMENTS: usize = 3;
-/// Stores.
+/// Number of stores.
 pub(super) const STORES: usize = 5;
 
-/// What a nemesis asks of the places.
+/// The environment that a nemesis requires for the processes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wants {
-    /// File systems of their own for stores and placement members, in turn of these kinds.
+    /// Kinds of file system, assigned to the processes round-robin. If empty, the processes share
+    /// the host's disk.
     pub(super) disks: Vec<Kind>,
-    /// A library that shows processes another time of day, and reads from a file which.
+    /// Path of libfaketime, which offsets a process's wall clock by the amount given in a file.
     pub(super) faketime: Option<String>,
-    /// A small disk for the log of each process.
+    /// Whether each process writes its log to a small dedicated disk.
     pub(super) log_disks: bool,
 }
 
-/// The processes and what surrounds them. They end before it goes.
+/// The processes and their environment. `cluster` comes first, so the processes exit before their
+/// disks are removed.
 #[derive(Debug)]
 pub(super) struct Fleet {
     pub(super) cluster: Cluster,
-    /// By place; empty if the processes share the machine's disk.
+    /// Data disks by node index; empty if the processes share the host's disk.
     pub(super) disks: Vec<Disk>,
-    /// Of the logs, by place; empty if these lie on the machine's disk.
+    /// Log disks by node index; empty if the logs are on the host's disk.
     pub(super) logs: Vec<LogDisk>,
     dir: TempDir,
     _faketime: Option<Faketime>,
 }
 
 impl Fleet {
-    /// Plans and starts all processes.
+    /// Configures and starts all processes.
     pub(super) fn start(
         binary: &Path,
         network: &Network,
@@ -96,7 +99,7 @@ impl Fleet {
         })
     }
 
-    /// The place of a process.
+    /// Returns the node index of a process.
     pub(super) fn place(node: Node) -> usize {
         match node {
             Node::Placement(number) => number,
@@ -104,7 +107,7 @@ impl Fleet {
         }
     }
 
-    /// The process in a place.
+    /// Returns the process with the given node index.
     pub(super) fn node(place: usize) -> Node {
         match place.checked_sub(PLACEMENTS) {
             None => Node::Placement(place),
@@ -112,14 +115,14 @@ impl Fleet {
         }
     }
 
-    /// The cluster as placement sees it; fails if it cannot be seen.
+    /// Fetches the cluster overview from placement. Fails if no member responds.
     pub(super) async fn look(&self) -> Result<OverviewResponse, String> {
         let seen = overview(&self.cluster.placements()).await;
         seen.ok_or_else(|| "placement does not answer".to_owned())
     }
 
-    /// A process to strike: now and then the leader of placement, often the leader of a region,
-    /// else any.
+    /// Picks the target of a fault: the placement leader (30%), a region's leader (40%), or a
+    /// random process.
     pub(super) async fn target(&self, random: &mut Prng) -> Node {
         let any = Fleet::node(random.below((PLACEMENTS + STORES) as u64) as usize);
         let dice = random.below(10);
@@ -130,7 +133,7 @@ impl Fleet {
         }
     }
 
-    /// The store that leads some region.
+    /// Returns the store that leads a randomly chosen region.
     pub(super) fn leader_of_a_region(
         &self,
         whole: &OverviewResponse,
@@ -140,10 +143,10 @@ impl Fleet {
         store_of(&self.cluster, whole, leader.store_id)
     }
 
-    /// What tells a process how late it is by the wall clock.
+    /// Sets the wall clock offset of a process.
     pub(super) fn set_clock(&self, place: usize, seconds_ahead: i64) -> Result<(), String> {
         let file = Fleet::clock_file(self.dir.path(), place);
-        // Renamed into place: a process never reads half of it.
+        // The rename is atomic, so a process never reads a partial file.
         let new = file.with_extension("new");
         std::fs::write(&new, format!("{seconds_ahead:+}"))
             .and_then(|()| std::fs::rename(&new, &file))
@@ -155,7 +158,7 @@ impl Fleet {
     }
 }
 
-/// What lets a process see the time of day that a file tells.
+/// Returns the environment variables that make a process read its wall clock offset from `file`.
 fn faketime(library: &str, file: &Path) -> Vec<(String, String)> {
     [
         ("LD_PRELOAD", library.to_owned()),
@@ -164,7 +167,7 @@ fn faketime(library: &str, file: &Path) -> Vec<(String, String)> {
             file.to_string_lossy().into_owned(),
         ),
         ("FAKETIME_CACHE_DURATION", "1".to_owned()),
-        // Monotonic clocks are those of the process's time namespace.
+        // Monotonic clocks are controlled by the process's time namespace instead.
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ("DONT_FAKE_MONOTONIC", "1".to_owned()),
         ("NO_FAKE_STAT", "1".to_owned()),
@@ -173,8 +176,8 @@ fn faketime(library: &str, file: &Path) -> Vec<(String, String)> {
     .to_vec()
 }
 
-/// The library was at work. Dropping this removes what it left in shared memory on behalf of
-/// processes that were killed.
+/// A guard that, on drop, removes the shared memory that libfaketime left behind for killed
+/// processes.
 #[derive(Debug)]
 struct Faketime;
 
@@ -191,7 +194,7 @@ impl Drop for Faketime {
                 .or_else(|| name.strip_prefix("sem.faketime_sem_"))
                 .and_then(|id| id.parse().ok());
             if owner.is_some_and(|owner| !is_alive(owner)) {
-                // What cannot be removed now will be by the next run.
+                // If this fails, the next run retries.
                 let _ = std::fs::remove_file(entry.path());
             }
         }

@@ -1,4 +1,4 @@
-//! What a run has shown, and whether it has shown enough.
+//! Checks that a run was correct and exercised enough to be meaningful.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +12,10 @@ use tinykv_checker::{self as checker, Operation, Outcome};
 use super::nemesis::{Fired, Nemesis};
 use super::topology::Changes;
 
-/// Everything that became known.
+/// The observations collected during a run.
 pub(super) struct Evidence {
     pub(super) nemesis: Nemesis,
-    /// A run in which fewer operations succeeded proves too little.
+    /// Minimum number of successful operations for the run to be meaningful.
     pub(super) succeeded_min: u64,
     pub(super) struck: Duration,
     pub(super) recovery: Duration,
@@ -29,47 +29,49 @@ pub(super) struct Evidence {
     pub(super) operations: Vec<Operation>,
 }
 
-/// One nemesis that was survived.
+/// The results of a passing run with one nemesis.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// Its name.
+    /// Name of the nemesis.
     pub nemesis: String,
-    /// How long it struck.
+    /// Duration of the fault injection phase.
     pub seconds: u64,
-    /// What fired, and how often.
+    /// Counters and measurements of the injected faults, by name.
     pub fired: BTreeMap<&'static str, u64>,
-    /// Operations that succeeded.
+    /// Number of operations that succeeded.
     pub succeeded: u64,
-    /// Operations that certainly had no effect.
+    /// Number of operations that definitely had no effect.
     pub refused: u64,
-    /// Why they were refused.
+    /// Number of rejected operations, by reason.
     pub refusals: BTreeMap<&'static str, u64>,
-    /// Operations whose fate is unknown.
+    /// Number of operations with an unknown outcome.
     pub undetermined: u64,
-    /// Registers, lists and counters, each of them linearizable.
+    /// Number of keys (registers, lists and counters) checked for linearizability.
     pub keys: usize,
-    /// Transactions that were committed, all of them isolated.
+    /// Number of committed transactions, all checked for isolation.
     pub transactions: u64,
-    /// Transfers by `MULTI` between regions, which kept their sum; none without redis-py.
+    /// Number of cross-region `MULTI` transfers, which preserved the total balance. `None` if
+    /// redis-py is unavailable.
     pub transfers: Option<u64>,
-    /// The longest time without any success.
+    /// The longest interval between two successful operations.
     pub longest_gap_ms: u64,
-    /// From the last strike until every part of the key space took a write.
+    /// Time from the last fault until every part of the key space accepted a write.
     pub recovery_ms: u64,
-    /// Regions at the end.
+    /// Number of regions at the end of the run.
     pub regions: u64,
-    /// What was done to regions.
+    /// Counts of splits, leader transfers and peer moves.
     changes: Changes,
-    /// Timestamps and ids, none of them repeated.
+    /// Statistics of the allocated timestamps and ids, all checked for uniqueness.
     drawn: Drawn,
-    /// What the checker said.
+    /// The checker's verdict.
     pub verdict: &'static str,
 }
 
-/// Judges a run.
+/// Checks a run and returns its report.
 ///
 /// # Errors
-/// The history is not linearizable, or the run has not shown enough.
+/// The history is not linearizable, too few operations or transactions succeeded, or a required
+/// fault never fired.
 pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
     let operations = evidence.operations.as_slice();
     let checked = checker::check(operations).map_err(|violation| violation.to_string())?;
@@ -114,7 +116,7 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
     Ok(report)
 }
 
-/// The longest time from one success to the next.
+/// Returns the longest interval between two successful operations.
 fn longest_gap(operations: &[Operation]) -> Duration {
     let succeeded = operations.iter().filter(|operation| operation.succeeded());
     let mut ends: Vec<u64> = succeeded.map(|operation| operation.end).collect();

@@ -1,7 +1,8 @@
-//! Clients at work on contended keys, and the history of what they saw.
+//! A client workload on contended keys, and the history of its operations.
 //!
-//! Every few seconds they turn to fresh keys, so that the history of each key stays short enough to
-//! be decided. The keys lie in several regions; in each there are registers, a list and a counter.
+//! The clients switch to fresh keys every few seconds, so that each key's history stays short
+//! enough to check. The keys are spread over several regions. Each part of the key space has
+//! registers, a list and a counter.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,34 +17,34 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use tinykv_checker::{Action, Operation, Outcome, Value};
 
-/// In how many parts of the key space the keys lie.
+/// Number of parts that the key space is divided into.
 pub(super) const PARTS: u64 = 6;
-/// Registers in each part at a time.
+/// Number of registers in use in each part at any time.
 const REGISTERS: u64 = 2;
-/// How long clients stay with the same keys.
+/// Time after which the clients switch to fresh keys.
 const ERA: Duration = Duration::from_secs(3);
-/// Clients with routes and connections of their own.
+/// Number of clients, each with its own routes and connections.
 const CLIENTS: u64 = 3;
-/// Calls that each of them has open at most.
+/// Maximum number of calls in flight per client.
 const CALLS: u64 = 4;
-/// Each caller begins a call so often, if the one before is answered.
+/// Minimum interval between the starts of one caller's calls.
 const PACE: Duration = Duration::from_millis(28);
-/// A call is given up after this time.
+/// Timeout of one call.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// What becomes known of all calls.
+/// The record of all calls and their outcomes.
 #[derive(Debug)]
 pub(super) struct History {
     begin: Instant,
     inner: Mutex<Inner>,
-    /// Calls that ended well, so far.
+    /// Number of successful calls so far.
     succeeded: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     operations: Vec<Operation>,
-    /// Why calls were refused, and how often.
+    /// Number of rejected calls, by reason.
     refusals: BTreeMap<&'static str, u64>,
 }
 
@@ -56,17 +57,17 @@ impl History {
         })
     }
 
-    /// Operations so far, in no order.
+    /// Returns the operations recorded so far, in no particular order.
     pub(super) fn operations(&self) -> Vec<Operation> {
         self.lock().operations.clone()
     }
 
-    /// Why calls were refused so far.
+    /// Returns the number of rejected calls so far, by reason.
     pub(super) fn refusals(&self) -> BTreeMap<&'static str, u64> {
         self.lock().refusals.clone()
     }
 
-    /// How many calls ended well so far.
+    /// Returns the number of successful calls so far.
     pub(super) fn succeeded(&self) -> u64 {
         self.succeeded.load(Ordering::Relaxed)
     }
@@ -79,7 +80,7 @@ impl History {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a call and records it.
+    /// Executes a call and records it.
     pub(super) async fn call(
         &self,
         client: &RawClient,
@@ -140,7 +141,7 @@ async fn carry_out(client: &RawClient, key: &str, action: &Action) -> Result<Out
     })
 }
 
-/// What no client wrote shows in the history as it is.
+/// Converts a value lossily, so that bytes that no client wrote still appear in the history.
 fn text(value: Bytes) -> Value {
     String::from_utf8_lossy(&value).into_owned()
 }
@@ -162,20 +163,20 @@ fn name_of(reason: &Reason) -> &'static str {
     }
 }
 
-/// How [`History::refusals`] calls a disk without room.
+/// The key in [`History::refusals`] for calls rejected because of a full disk.
 pub(super) const DISK_FULL: &str = "disk_full";
 
-/// A key that no history checks, in a part.
+/// Returns a key in `part` that the workload does not use.
 pub(super) fn probe_key(part: u64) -> String {
     format!("c{part}~probe")
 }
 
-/// Where the parts begin, all but the first, which has no such border.
+/// Returns the start keys of all parts except the first, which has no lower bound.
 pub(super) fn borders() -> Vec<String> {
     (1..PARTS).map(|part| format!("c{part}")).collect()
 }
 
-/// A border between the keys that were used and those that will be, in a part.
+/// Returns a split key in `part` that separates the keys used so far from future ones.
 pub(super) fn border_of_now(history: &History, part: u64) -> String {
     format!("c{part}-{:06}", era(history) + 1)
 }
@@ -184,7 +185,7 @@ fn era(history: &History) -> u64 {
     history.begin.elapsed().as_secs() / ERA.as_secs()
 }
 
-/// Clients at work. Dropping it ends them.
+/// The running workload. Dropping it aborts the clients.
 #[derive(Debug)]
 pub(super) struct Load {
     stop: Arc<AtomicBool>,
@@ -193,7 +194,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Lets clients work.
+    /// Starts the clients.
     pub(super) fn start(placements: &[String], history: &Arc<History>, random: &mut Prng) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -219,8 +220,8 @@ impl Load {
         }
     }
 
-    /// Ends the work and waits for the calls under way. Then every key is read once more: what was
-    /// acknowledged last must be there.
+    /// Stops the clients and waits for the calls in flight. Then reads every key once more, so that
+    /// the history shows whether the last acknowledged write survived.
     ///
     /// # Errors
     /// A key cannot be read.
@@ -249,24 +250,24 @@ impl Load {
     }
 }
 
-/// How long the last read of a key may take.
+/// Timeout of the final read of a key.
 const LAST_DEADLINE: Duration = Duration::from_secs(30);
 
-/// A client that gives up after this time.
+/// Returns a client whose calls time out after `deadline`.
 pub(super) fn client_of(placements: &[String], deadline: Duration) -> RawClient {
     RawClient::new(placements, Options { deadline })
 }
 
-/// One caller: a call at a time.
+/// A task that makes one call at a time.
 struct Caller {
     client: RawClient,
     number: u64,
     history: Arc<History>,
     stop: Arc<AtomicBool>,
     random: Prng,
-    /// How many values it has used.
+    /// Number of values generated so far.
     written: u64,
-    /// What it saw last in the keys of this era.
+    /// The last value seen for each key of the current era.
     seen: BTreeMap<String, Option<Value>>,
 }
 
@@ -304,7 +305,7 @@ impl Caller {
         let action = match (kind, dice) {
             (_, 0..35) => Action::Get,
             (0, _) => Action::Append(format!("{};", self.value())),
-            // Large and arbitrary, so that a sum shows what is in it.
+            // Deltas are large and random, so that a sum identifies the increments it includes.
             (1, _) => Action::Increment(self.random.between(1, 1 << 40) as i64),
             (_, 35..40) => Action::Delete,
             (_, 40..70) => Action::Put(self.value()),
@@ -316,7 +317,7 @@ impl Caller {
         (key, action)
     }
 
-    /// A value nobody else writes.
+    /// Returns a value that is unique across all callers.
     fn value(&mut self) -> Value {
         self.written += 1;
         format!("v{}.{}", self.number, self.written)

@@ -1,4 +1,4 @@
-//! What strikes the cluster. A strike ends with everything repaired that the nemesis broke.
+//! The faults injected into the cluster. Each strike repairs its fault before it returns.
 
 mod clock;
 mod descriptors;
@@ -29,55 +29,55 @@ use partition::Shape;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Nemesis {
-    /// `kill -9` of one process, sometimes of several, sometimes of all.
+    /// Kill one, several or all processes with `kill -9`.
     Kill,
-    /// SIGSTOP for half a second to ten seconds.
+    /// Pause a process with SIGSTOP for half a second to ten seconds.
     Pause,
-    /// One process is cut off from the others.
+    /// Isolate one process from the others.
     Isolate,
-    /// The processes fall into two halves.
+    /// Partition the processes into two groups.
     Halves,
-    /// Every store reaches its two neighbours alone.
+    /// Partition the stores so that each reaches only its two neighbours.
     Ring,
-    /// Two halves that one store in the middle reaches.
+    /// Partition the stores into two halves, with one store that reaches both.
     Bridge,
-    /// A process is heard by nobody, and hears everybody.
+    /// Drop one process's packets to the others, but not theirs to it.
     OneWay,
-    /// The leaders of placement and of a region are cut off from their peers, not from clients.
+    /// Isolate the placement leader and a region's leader from their peers, but not from clients.
     Leaders,
-    /// The power of one store, all stores or everything fails, on ext4.
+    /// Cut the power of one process, all stores or all processes, on ext4.
     PowerExt4,
-    /// The same on xfs.
+    /// Cut the power of one process, all stores or all processes, on xfs.
     PowerXfs,
-    /// An fsync fails.
+    /// Make a store's fsync fail.
     Fsync,
-    /// The fsyncs of a leader do not return.
+    /// Make a leader's fsyncs hang.
     HungDisk,
-    /// The fsyncs of a leader take 400 ms.
+    /// Delay a leader's fsyncs by 400 ms.
     SlowDisk,
-    /// Disks fill up.
+    /// Fill the disks of stores.
     DiskFull,
-    /// Quotas are used up, on btrfs.
+    /// Exhaust the disk quotas of stores, on btrfs.
     Quota,
-    /// Processes have few file descriptors left, or none.
+    /// Leave processes with few or no free file descriptors.
     Descriptors,
-    /// Log lines cannot be written: the disk is full, the pipe closed.
+    /// Make log writes fail, with a full disk or a closed pipe.
     Log,
-    /// Wall clocks jump, and processes start again under other monotonic clocks.
+    /// Make wall clocks jump, and restart processes with different monotonic clocks.
     Clock,
 }
 
-/// What fired, and how often.
+/// Counters and measurements of the injected faults, by name.
 pub(super) type Fired = BTreeMap<&'static str, u64>;
 
-/// What a strike works on.
+/// The cluster, network and run state that a strike operates on.
 pub(super) struct Scene<'a> {
     pub(super) fleet: &'a mut Fleet,
     pub(super) network: &'a mut Network,
     pub(super) random: &'a mut Prng,
     pub(super) fired: &'a mut Fired,
     pub(super) history: &'a History,
-    /// No strike lasts longer where it can choose.
+    /// Upper limit on the randomly chosen duration of a fault.
     pub(super) patience: Duration,
 }
 
@@ -86,8 +86,8 @@ impl Scene<'_> {
         *self.fired.entry(what).or_default() += times;
     }
 
-    /// Keeps the fault up for a time drawn between bounds in milliseconds. How long a fault lasts
-    /// is the schedule of the strike, as how hard it strikes is; no condition is waited for so.
+    /// Sleeps for a random time between `least` and `most` milliseconds, capped at `patience`. The
+    /// duration is a parameter of the fault, not a wait for a condition.
     async fn hold(&mut self, least: u64, most: u64) {
         let drawn = Duration::from_millis(self.random.between(least, most));
         sleep(drawn.min(self.patience)).await;
@@ -95,13 +95,13 @@ impl Scene<'_> {
 }
 
 impl Nemesis {
-    /// Its name on the command line.
+    /// Returns the nemesis's name on the command line.
     pub fn name(self) -> String {
         let value = self.to_possible_value();
         value.map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// What this machine lacks for it.
+    /// Returns a message if the host lacks a program or library that this nemesis needs.
     pub(super) fn lacks(self) -> Option<String> {
         let package = |program: &str, package: &str| match find(program) {
             Some(_) => None,
@@ -120,7 +120,7 @@ impl Nemesis {
         }
     }
 
-    /// The places it needs.
+    /// Returns the environment that this nemesis requires for the processes.
     pub(super) fn wants(self) -> Wants {
         let disks = match self {
             Nemesis::PowerExt4 | Nemesis::DiskFull => vec![Kind::Ext4],
@@ -139,7 +139,7 @@ impl Nemesis {
         }
     }
 
-    /// What must have been counted for the run to have shown anything.
+    /// Returns the counters that must be nonzero for the run to be meaningful.
     pub(super) fn must_fire(self) -> &'static [&'static str] {
         match self {
             Nemesis::Kill => &["killed"],
@@ -162,10 +162,10 @@ impl Nemesis {
         }
     }
 
-    /// Strikes once.
+    /// Injects the fault once and then repairs it.
     ///
     /// # Errors
-    /// Something is not as promised, or the machine did not do as told.
+    /// The cluster violated a guarantee, or the fault could not be injected or repaired.
     pub(super) async fn strike(self, scene: &mut Scene<'_>) -> Result<(), String> {
         match self {
             Nemesis::Kill => process::kill(scene).await,

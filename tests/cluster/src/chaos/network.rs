@@ -1,7 +1,7 @@
-//! A network of the run's own: a namespace for the clients, one for each process, and a bridge.
+//! A private network for the run: a namespace for the clients, one for each process, and a bridge.
 //!
-//! Nothing of it touches the machine's own network. Names carry the id of the run's process, so
-//! that a later run can tell a leftover from a run that is at work.
+//! The host's network is unaffected. Names include the run's process id, so that a later run can
+//! distinguish leftovers from a run in progress.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -10,27 +10,27 @@ use std::path::{Path, PathBuf};
 use super::filter::Filter;
 use super::tool::run;
 
-/// What all names of all runs begin with.
+/// The name prefix shared by all runs.
 const PREFIX: &str = "tinykv-chaos-";
 
-/// Where `ip` keeps the files that stand for namespaces.
+/// The directory in which `ip` keeps its namespace files.
 const NAMESPACES: &str = "/run/netns";
 
-/// The place of the clients, where the bridge is.
+/// The node index of the clients, whose namespace holds the bridge.
 pub(super) const CLIENTS: usize = 253;
 
-/// What the names of this run begin with.
+/// Returns the name prefix of this run.
 pub(super) fn prefix() -> String {
     format!("{PREFIX}{}-", std::process::id())
 }
 
-/// The process whose run made something with this name, if it is the name of one.
+/// Returns the process id of the run that created `name`, or `None` if no run did.
 pub(super) fn owner(name: &str) -> Option<u32> {
     let (owner, _) = name.strip_prefix(PREFIX)?.split_once('-')?;
     owner.parse().ok()
 }
 
-/// Whether a process with this id runs.
+/// Returns whether a process with this id exists.
 pub(super) fn is_alive(id: u32) -> bool {
     Path::new("/proc").join(id.to_string()).exists()
 }
@@ -45,27 +45,27 @@ pub(super) fn remove_leftovers() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if owner(&name).is_some_and(|owner| !is_alive(owner)) {
             println!("removing the namespace {name} of a run that was killed");
-            // What cannot be removed now will be seen by the next run.
+            // If this fails, the next run retries.
             let _ = run("ip", &["netns", "del", &name]);
         }
     }
 }
 
-/// The network. Dropping it removes it.
+/// The run's network. Dropping it removes its namespaces.
 #[derive(Debug)]
 pub(super) struct Network {
     filter: Filter,
-    /// What its names begin with.
+    /// The prefix of the namespace names.
     name: String,
-    /// How many namespaces of processes there are.
+    /// Number of process namespaces.
     nodes: usize,
-    /// Which directed links are cut, as pairs of from and to.
+    /// The directed links that are cut, as `(from, to)` pairs.
     cut: Vec<(usize, usize)>,
 }
 
 impl Network {
-    /// A network with as many places for processes; the calling thread, and those it makes from
-    /// now on, are clients in it.
+    /// Creates a network for `nodes` processes. The calling thread enters the clients' namespace,
+    /// which the threads that it later spawns inherit.
     pub(super) fn new(nodes: usize, filter: Filter) -> Result<Network, String> {
         let mut network = Network {
             filter,
@@ -120,28 +120,28 @@ impl Network {
         self.filter.prepare(&name)
     }
 
-    /// Takes the calling thread into the namespace of the clients.
+    /// Moves the calling thread into the clients' namespace.
     fn enter(&self) -> Result<(), String> {
         let path = Path::new(NAMESPACES).join(self.hub());
         let file = File::open(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        // SAFETY: the descriptor is open; only this thread's network changes.
+        // SAFETY: the descriptor is open, and only this thread's network namespace changes.
         match unsafe { libc::setns(file.as_raw_fd(), libc::CLONE_NEWNET) } {
             0 => Ok(()),
             _ => Err(std::io::Error::last_os_error().to_string()),
         }
     }
 
-    /// The address of a place.
+    /// Returns the IP address of a node.
     pub(super) fn ip(node: usize) -> String {
         format!("10.77.0.{}", node + 1)
     }
 
-    /// The file that stands for the namespace of a place.
+    /// Returns the path of a node's namespace file.
     pub(super) fn namespace_file(&self, node: usize) -> PathBuf {
         Path::new(NAMESPACES).join(self.namespace(node))
     }
 
-    /// Cuts directed links between places: what the first sends no longer reaches the second.
+    /// Cuts directed links: packets from the first node of each pair to the second are dropped.
     pub(super) fn cut(&mut self, links: &[(usize, usize)]) -> Result<(), String> {
         for node in 0..self.nodes {
             let from: Vec<String> = links
@@ -157,7 +157,7 @@ impl Network {
         Ok(())
     }
 
-    /// Joins everything again; how many packets were dropped.
+    /// Restores all links and returns the number of packets that were dropped.
     pub(super) fn heal(&mut self) -> Result<u64, String> {
         let mut dropped = 0;
         let cut = std::mem::take(&mut self.cut);
@@ -181,7 +181,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for node in 0..self.nodes {
-            // What cannot be removed now is removed by the next run.
+            // If this fails, the next run removes the namespace.
             let _ = run("ip", &["netns", "del", &self.namespace(node)]);
         }
         let _ = run("ip", &["netns", "del", &self.hub()]);

@@ -1,4 +1,5 @@
-//! Transactions under chaos: the simulator's jobs through the Rust client, judged by the same two checkers.
+//! Runs the simulator's transaction jobs through the Rust client under chaos, and verifies them
+//! with the same two checkers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,11 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::load::PARTS;
 
 const TELLERS: u64 = 4;
-/// A call is given up after this time while the nemesis strikes, and after that one in the audit.
+/// Call timeouts during fault injection and during the final audit, respectively.
 const DEADLINE: Duration = Duration::from_secs(3);
 const AUDIT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The tellers at work. Dropping them ends them.
+/// The running transaction clients. Dropping this value aborts them.
 pub(super) struct Tellers {
     bank: Arc<Bank>,
     tasks: JoinSet<()>,
@@ -29,7 +30,7 @@ pub(super) struct Tellers {
 
 struct Bank {
     history: History,
-    /// One in each part of the key space.
+    /// One account key in each part of the key space.
     accounts: Vec<String>,
     opened: Instant,
     is_closing: AtomicBool,
@@ -62,7 +63,8 @@ impl Tellers {
         Ok(Tellers { bank, tasks })
     }
 
-    /// Finds out what became of each transaction, and checks the history. Returns how many were committed.
+    /// Stops the clients, resolves the outcome of every open transaction, and checks the history.
+    /// Returns the number of acknowledged commits.
     pub(super) async fn stop(self, placements: &[String]) -> Result<u64, String> {
         let Tellers { bank, tasks } = self;
         bank.is_closing.store(true, Ordering::Relaxed);
@@ -116,7 +118,8 @@ impl Bank {
             let (before, seen) = match is_pessimistic {
                 true => {
                     let before = text(open.get_for_update(key.clone()).await?);
-                    // A reader gives the moment a timestamp; the commit has to be later.
+                    // A snapshot read gives this moment a timestamp, which the commit timestamp
+                    // must exceed.
                     let reader = client.snapshot().await?;
                     let seen = reader.timestamp().0;
                     self.note(key, seen, reader.get(key.clone()).await?);
@@ -141,7 +144,7 @@ impl Bank {
             found.push((key.clone(), before));
             sleep(Duration::from_millis(random.below(job.pause_ms_max + 1))).await;
         }
-        // The primary key is the first that was locked, or else the lowest.
+        // The primary key is the first key locked, or the lowest key in an optimistic transaction.
         if !is_pessimistic {
             writes.sort_by(|one, other| one.key.cmp(&other.key));
         }
@@ -153,7 +156,7 @@ impl Bank {
             fate: Fate::Open,
             known: None,
         });
-        // Some commits are given up half way.
+        // Abandon some commits midway.
         let patience = match random.chance(10) {
             true => Duration::from_micros(random.below(3_000)),
             false => AUDIT_DEADLINE,
@@ -172,7 +175,7 @@ impl Bank {
         Ok(())
     }
 
-    /// Reads all accounts as of a moment of the past, and later once more.
+    /// Reads all accounts from a past snapshot, and again from the same snapshot after a pause.
     async fn read_at_length(
         &self,
         client: &TransactionClient,

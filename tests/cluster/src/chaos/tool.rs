@@ -1,18 +1,18 @@
-//! The programs of the operating system that chaos is made with, and what is missing of them.
+//! Locates and runs the system programs that chaos tests depend on.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Runs a program to its end; its output.
+/// Runs a program to completion and returns its standard output.
 ///
 /// # Errors
-/// It cannot be started, or ends badly; what it said.
+/// The program cannot be started or exits unsuccessfully. The message includes its standard error.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     run_with_input(program, arguments, "")
 }
 
-/// The same, with something to read.
+/// Like `run`, but writes `input` to the program's standard input.
 pub(super) fn run_with_input(
     program: &str,
     arguments: &[&str],
@@ -28,7 +28,7 @@ pub(super) fn run_with_input(
         .spawn()
         .map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that reads nothing says by its exit code how it went.
+        // If the program does not read its input, its exit code still reports the result.
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output().map_err(failed)?;
@@ -43,7 +43,7 @@ pub(super) fn run_with_input(
     }
 }
 
-/// Where a program is, as a shell would find it.
+/// Searches `PATH`, `/usr/sbin` and `/sbin` for a program.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -52,7 +52,7 @@ pub(super) fn find(program: &str) -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-/// The library that shows a process another time of day.
+/// Returns the path of libfaketime, which fakes a process's wall clock.
 pub(super) fn faketime() -> Option<PathBuf> {
     let roots = ["/usr/lib", "/usr/local/lib", "/usr/lib64"].map(Path::new);
     let below = roots
@@ -67,9 +67,9 @@ pub(super) fn faketime() -> Option<PathBuf> {
         .find(|library| library.is_file())
 }
 
-/// Why there can be no chaos on this machine at all; `None`: there can.
+/// Returns the reason why the host cannot run chaos tests, or `None` if it can.
 pub(super) fn no_chaos_because() -> Option<String> {
-    // SAFETY: asks the kernel for a number.
+    // SAFETY: `geteuid` takes no arguments and has no side effects.
     if unsafe { libc::geteuid() } != 0 {
         return Some("network namespaces need root".to_owned());
     }
@@ -82,7 +82,7 @@ pub(super) fn no_chaos_because() -> Option<String> {
     }
     let veth = run("ip", &["-n", &probe, "link", "add", "v0", "type", "veth"]);
     let bridge = run("ip", &["-n", &probe, "link", "add", "b0", "type", "bridge"]);
-    // A leftover is removed by the next run.
+    // If this fails, the next run removes the namespace.
     let _ = run("ip", &["netns", "del", &probe]);
     veth.and(bridge)
         .err()

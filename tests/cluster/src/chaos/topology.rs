@@ -1,4 +1,4 @@
-//! Regions are split, moved and led from elsewhere meanwhile, as operators would have it.
+//! Splits regions, moves peers and transfers leadership during a run, as an operator would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use crate::operator::{move_peer, region_of, split, transfer_leader};
 
 use super::load::{History, PARTS, border_of_now, probe_key};
 
-/// How long a request may take; what the nemesis does not let come true is given up.
+/// Timeout of one request. Requests that the nemesis blocks for longer are abandoned.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// More regions would make the cluster larger, not the test better.
+/// Maximum number of splits. More regions would enlarge the cluster without improving the test.
 const SPLITS_MAX: u64 = 30;
 
-/// What came about.
+/// Counts of the requested topology changes, by result.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Changes {
     splits: u64,
     transfers: u64,
     moves: u64,
-    /// Requests that did not come true in time.
+    /// Number of requests that did not complete in time.
     given_up: u64,
 }
 
-/// The operator at work. Dropping it ends it.
+/// The task that requests topology changes. Dropping it aborts the task.
 #[derive(Debug)]
 pub(super) struct Topology {
     stop: oneshot::Sender<()>,
@@ -47,7 +47,7 @@ impl Topology {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut changes = Changes::default();
-            // The pauses are the schedule of the requests: nothing is waited for but the end.
+            // The pauses only pace the requests. The stop signal interrupts them.
             let pause = |random: &mut Prng| Duration::from_millis(random.between(1_000, 4_000));
             while timeout(pause(&mut random), &mut stopped).await.is_err() {
                 change(&placements, &history, &mut random, &mut changes).await;
@@ -57,7 +57,7 @@ impl Topology {
         Topology { stop, task }
     }
 
-    /// Ends it after the request at hand, or at once if it pauses.
+    /// Stops the task after its current request, or immediately if it is between requests.
     pub(super) async fn stop(mut self) -> Result<Changes, String> {
         let asked = self.stop.send(());
         asked.map_err(|()| "whoever requests has ended by itself")?;

@@ -1,4 +1,5 @@
-//! Transfers between raw keys of different regions through redis-py; `transfers.py` checks their sum.
+//! Transfers between raw keys in different regions, through redis-py. `transfers.py` checks that
+//! the total is preserved.
 
 use std::process::Stdio;
 
@@ -6,11 +7,11 @@ use tokio::process::{Child, Command};
 
 use super::load::PARTS;
 
-/// The script at work. Dropping it ends it.
+/// The running script. Dropping it kills the script.
 pub(super) struct Transfers(Child);
 
 impl Transfers {
-    /// `None`, loudly, without a Python that has the client.
+    /// Starts the script. Reports a skip and returns `None` if `TINYKV_TEST_PYTHON` is not set.
     pub(super) fn start(stores: &[String]) -> Result<Option<Transfers>, String> {
         let Ok(python) = std::env::var("TINYKV_TEST_PYTHON") else {
             crate::skip("transfers by redis-py", "TINYKV_TEST_PYTHON is not set");
@@ -28,7 +29,7 @@ impl Transfers {
         Ok(Some(Transfers(child)))
     }
 
-    /// Returns how many transfers were confirmed.
+    /// Stops the script and returns the number of acknowledged transfers.
     pub(super) async fn stop(mut self) -> Result<u64, String> {
         drop(self.0.stdin.take());
         let output = self

@@ -1,5 +1,4 @@
-//! Thousands of clients of Redis's protocol at one store, nearly all of them silent: what their
-//! connections cost.
+//! Measures the cost of thousands of mostly idle Redis protocol connections to one store.
 
 use std::io;
 use std::path::Path;
@@ -14,30 +13,31 @@ use crate::{Cluster, Node, Usage};
 
 use super::whole_cluster;
 
-/// Connections that send a command before the first of them reads its answer.
+/// Number of connections that send a command before the first of them reads its reply.
 const AT_ONCE: usize = 100;
-/// How long some connections are used while the others are silent.
+/// Duration of the read measurement, during which all but one connection at a time are idle.
 const USED: Duration = Duration::from_secs(5);
-/// Commands before the first measurement, so that the store has its routes and buffers.
+/// Number of commands sent before the first measurement, to warm up the store's routes and buffers.
 const WARM_UP: usize = 1_000;
 
-/// What the connections of silent clients cost.
+/// The measured cost of idle connections.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ConnectionsReport {
-    /// Connections that were open at once; all answered at the end.
+    /// Number of simultaneously open connections, all of which responded at the end.
     pub connections: usize,
-    /// Resident memory of the store before them, in mebibytes.
+    /// The store's resident memory before the connections were opened, in mebibytes.
     pub before_mebibytes: f64,
-    /// What they added to it.
+    /// The resident memory added by the connections, in mebibytes.
     pub added_mebibytes: f64,
-    /// Reads through one connection after another, while the others are silent.
+    /// Statistics of reads on one connection at a time, while the others are idle.
     pub reads: Stretch,
 }
 
-/// Opens so many connections to one store of three, lets each write and read once, and measures.
+/// Opens `count` connections to one of three stores, writes and reads once on each, and measures
+/// their cost.
 ///
 /// # Errors
-/// A connection was refused, or did not answer.
+/// A connection was refused or did not respond.
 pub async fn connections(binary: &Path, count: usize) -> Result<ConnectionsReport, String> {
     // The client needs as many descriptors as the store.
     tinykv_process::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
@@ -69,7 +69,7 @@ fn measure(cluster: &Cluster, count: usize) -> io::Result<ConnectionsReport> {
     let added_mebibytes = resident()? - before_mebibytes;
 
     let (tally, end) = (Tally::new(), Instant::now() + USED);
-    // Neighbours in the row are not neighbours in time.
+    // The stride keeps adjacent connections from being used consecutively.
     for at in (0..count).cycle().step_by(AT_ONCE + 1) {
         let begin = Instant::now();
         if begin >= end {
@@ -91,7 +91,7 @@ fn measure(cluster: &Cluster, count: usize) -> io::Result<ConnectionsReport> {
     })
 }
 
-/// Sends a command through each connection, then reads all answers.
+/// Sends a command on each connection, then reads and checks all replies.
 fn ask_all(clients: &mut [Connection], words: &[&str], expected: &Answer) -> io::Result<()> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let bytes = command(&words);
@@ -104,7 +104,7 @@ fn ask_all(clients: &mut [Connection], words: &[&str], expected: &Answer) -> io:
     Ok(())
 }
 
-/// Refuses any other answer.
+/// Returns an error unless `found` equals `expected`.
 pub(super) fn expect(found: &Answer, expected: &Answer) -> io::Result<()> {
     match found == expected {
         true => Ok(()),

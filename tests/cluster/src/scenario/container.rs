@@ -1,4 +1,4 @@
-//! Stores in containers with little memory, while clients bring more than fits.
+//! Runs stores in memory-limited containers while clients write more data than fits in memory.
 
 use std::io;
 use std::path::Path;
@@ -18,29 +18,29 @@ use crate::{Cluster, Node, Usage};
 
 use super::start;
 
-/// Length of the large values.
+/// Length of a large value, in bytes.
 const LARGE: usize = 1 << 20;
-/// Clients that write large values and read all of them again.
+/// Number of clients that write large values and scan them.
 const CLIENTS: u64 = 8;
-/// Large values of each; together twice the memory of a store of 128 MiB.
+/// Number of large values per client. They total twice the memory of a 128 MiB store.
 const KEYS: u64 = 32;
-/// How long the load may take.
+/// Timeout for the workload.
 const TIME_MAX: Duration = Duration::from_secs(600);
 
-/// What happened.
+/// The results of the container scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ContainerReport {
-    /// Small writes that were acknowledged.
+    /// Number of acknowledged small writes.
     pub acknowledged: u64,
-    /// Keys read back and found right.
+    /// Number of keys read back and verified.
     pub keys: usize,
-    /// Large values written.
+    /// Number of large values written.
     pub large_writes: u64,
-    /// Bytes that scans of large values returned.
+    /// Total bytes returned by scans of large values.
     pub scanned_bytes: u64,
-    /// Calls of large values that were refused.
+    /// Number of failed writes and scans of large values.
     pub refused: u64,
-    /// The most memory that each store had resident.
+    /// The peak resident memory of each store.
     pub resident_peak_bytes: Vec<u64>,
 }
 
@@ -48,15 +48,15 @@ pub struct ContainerReport {
 /// clients write and scan large values.
 ///
 /// # Errors
-/// No control group can be made ([`Err`] of the outer result), a process ended, or an acknowledged
-/// write is missing.
+/// The outer result is [`Err`] if a control group cannot be created. The inner result is an error
+/// if a process exited or an acknowledged write is missing.
 pub async fn container(
     binary: &Path,
     limit: u64,
     records: u64,
     writers: usize,
 ) -> io::Result<Result<ContainerReport, String>> {
-    // They outlive the cluster, whose processes are in them.
+    // The groups are declared first to outlive the cluster, whose processes belong to them.
     let groups = (0..3)
         .map(|number| Group::with_memory(&format!("tinykv-store-{number}"), limit))
         .collect::<io::Result<Vec<Group>>>()?;
@@ -111,7 +111,7 @@ struct Counts {
     refused: AtomicU64,
 }
 
-/// Writes large values and reads them all again, for ever.
+/// Writes and scans large values in an endless loop.
 async fn bring_much(client: RawClient, number: u64, counts: Arc<Counts>) {
     let value = Bytes::from(vec![b'0' + number as u8; LARGE]);
     loop {

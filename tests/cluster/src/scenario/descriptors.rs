@@ -1,4 +1,5 @@
-//! Clients take every connection that stores with few descriptors have, while others write.
+//! Idle clients exhaust the connections of stores with a low descriptor limit, while other clients
+//! write.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,50 +17,52 @@ use crate::{Cluster, Node};
 
 use super::{start, wait};
 
-/// What a shell or a container gives each store: more than the least it needs.
+/// The descriptor limit of each store, as a shell or container might set it. It is above the
+/// store's minimum.
 const LIMIT: u64 = 256;
-/// Clients at each port: more than the port has descriptors.
+/// Number of idle clients per port, which exceeds the descriptors available for that port.
 const CLIENTS_PER_PORT: usize = 300;
-/// How long a refused client waits before it comes back.
+/// Delay before a rejected client reconnects.
 const COME_BACK: Duration = Duration::from_millis(200);
-/// How long all writes may take.
+/// Timeout for all writes to complete.
 const WRITES_TIME_MAX: Duration = Duration::from_secs(600);
-/// Writes before the clients come, so that the writers have found every leader.
+/// Number of writes before the idle clients connect, so that the writers have found every leader.
 const FIRST_WRITES: u64 = 200;
 
-/// Which descriptors the stores have.
+/// The descriptor limits of the stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Descriptors {
-    /// The soft limit is low, and the hard one is not (`ulimit -Sn 256`).
+    /// Only the soft limit is low (`ulimit -Sn 256`).
     SoftLimit,
-    /// Both are low (`ulimit -n 256`), and when the clients are there, no descriptor is left.
+    /// Both limits are low (`ulimit -n 256`), and no descriptor is free once the idle clients have
+    /// connected.
     UsedUp,
 }
 
-/// What happened.
+/// The results of the descriptors scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct DescriptorsReport {
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// Writes whose fate was unknown.
+    /// Number of writes with an unknown outcome.
     pub undetermined: u64,
-    /// Keys read back and found right.
+    /// Number of keys read back and verified.
     pub keys: usize,
-    /// Connections that clients opened, those that came back included.
+    /// Number of connection attempts by the idle clients, including reconnects.
     pub connections: u64,
-    /// Open files of each store while the clients were there.
+    /// Number of open files of each store while the idle clients were connected.
     pub open_files: Vec<usize>,
-    /// Seconds of processor time that each store used while the clients were there, per second.
+    /// CPU usage of each store while the idle clients were connected, as a fraction of one core.
     pub processor_share: Vec<f64>,
-    /// From the clients' end until the cluster was whole.
+    /// Time from the idle clients' departure until the cluster was fully replicated.
     pub whole_after_seconds: f64,
 }
 
-/// Writes `records` records while clients hold every connection of every port; the clients leave when
-/// half is written, or after `hold`.
+/// Writes `records` records while idle clients hold every connection of every port. The idle
+/// clients disconnect when half the records are written, or after `hold`.
 ///
 /// # Errors
-/// A process ended, an acknowledged write is missing, or the cluster does not become whole.
+/// A process exited, an acknowledged write is missing, or the cluster does not recover.
 pub async fn descriptors(
     binary: &Path,
     which: Descriptors,
@@ -91,7 +94,7 @@ pub async fn descriptors(
         }
     }
     let (begin, before) = (Instant::now(), processor_times(&cluster)?);
-    // Whichever comes first; not reaching half in time is no failure.
+    // Wait for half the writes or the timeout. The timeout is not a failure.
     let _held = load.reaches(records / 2, hold).await;
     let seconds = begin.elapsed().as_secs_f64();
     let used = processor_times(&cluster)?;
@@ -127,7 +130,7 @@ pub async fn descriptors(
     Ok(report)
 }
 
-/// Clients that hold connections and do nothing with them.
+/// Clients that hold idle connections.
 struct Crowd {
     opened: Arc<AtomicU64>,
     clients: JoinSet<()>,
@@ -144,7 +147,7 @@ impl Crowd {
         let resp = cluster.resp().iter().map(|port| (port.clone(), "PING\r\n"));
         for (address, request) in ports.chain(resp) {
             for number in 0..CLIENTS_PER_PORT {
-                // Half of them ask something first, and half never do.
+                // Half of the clients send one request first, and the others send nothing.
                 let request = if number % 2 == 0 { request } else { "" };
                 let (address, opened) = (address.clone(), Arc::clone(&opened));
                 clients.spawn(async move {
@@ -158,7 +161,7 @@ impl Crowd {
         Crowd { opened, clients }
     }
 
-    /// Waits until every client has come at least once.
+    /// Waits until there have been as many connection attempts as there are clients.
     async fn settled(&self) {
         while self.opened.load(Ordering::Relaxed) < self.clients.len() as u64 {
             sleep(COME_BACK).await;
@@ -171,7 +174,7 @@ impl Crowd {
     }
 }
 
-/// Holds a connection until the server ends it.
+/// Holds a connection until the server closes it.
 async fn hold(address: &str, request: &str, opened: &AtomicU64) {
     let connected = TcpStream::connect(address).await;
     opened.fetch_add(1, Ordering::Relaxed);
@@ -196,7 +199,7 @@ fn processor_times(cluster: &Cluster) -> Result<Vec<Duration>, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Numbers of the open files of a process, sorted.
+/// Returns the open descriptor numbers of a process, sorted.
 fn open_files(process_id: u32) -> Result<Vec<u64>, String> {
     let entries = std::fs::read_dir(format!("/proc/{process_id}/fd"));
     let entries = entries.map_err(|error| format!("process {process_id}: {error}"))?;
@@ -206,7 +209,8 @@ fn open_files(process_id: u32) -> Result<Vec<u64>, String> {
     Ok(numbers)
 }
 
-/// The number that the next file would get: a limit of it lets no further file be opened.
+/// Returns the lowest unused descriptor number. With this as its limit, the process cannot open
+/// another file.
 fn lowest_free(process_id: u32) -> Result<u64, String> {
     let open = open_files(process_id)?;
     let in_row = (0..).zip(&open).take_while(|(at, number)| at == *number);
@@ -219,7 +223,7 @@ fn limit_open_files(process_id: u32, soft: u64) -> Result<(), String> {
         rlim_max: LIMIT,
     };
     let (id, no_answer) = (process_id as libc::pid_t, std::ptr::null_mut());
-    // SAFETY: the structure lives through the call, and nothing is written.
+    // SAFETY: `limit` outlives the call, and the output pointer is null.
     match unsafe { libc::prlimit(id, libc::RLIMIT_NOFILE, &raw const limit, no_answer) } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error().to_string()),
@@ -231,7 +235,7 @@ fn own_hard_limit() -> Result<u64, String> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: the structure is writable and lives through the call.
+    // SAFETY: `limit` is writable and outlives the call.
     match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } {
         0 => Ok(limit.rlim_max),
         _ => Err(std::io::Error::last_os_error().to_string()),

@@ -1,4 +1,4 @@
-//! One store holds what the others do not: `tinykv-ctl check` finds it, and names that store.
+//! Makes one store's data diverge, and verifies that `tinykv-ctl check` identifies that store.
 
 use std::path::Path;
 use std::process::Output;
@@ -20,16 +20,16 @@ use super::{wait, whole_cluster};
 use crate::load::{Load, client};
 use crate::{Cluster, Node};
 
-/// Writes that are acknowledged before anything is checked; they go on meanwhile.
+/// Number of acknowledged writes before the first check. Writes continue during that check.
 const WRITES_MIN: u64 = 200;
-/// How long that may take, and until all replicas tell what they hold.
+/// Timeout for the initial writes, and for all replicas to report their checksums.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Between two checks of a cluster in which a replica does not tell yet.
+/// Pause before repeating a check in which a replica did not report.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The store that is made to differ.
+/// The store whose data is made to diverge.
 const ODD: Node = Node::Store(2);
 
-/// What `check` prints about a region, as far as is looked at here.
+/// The fields of `check`'s output for a region that this scenario uses.
 #[derive(Debug, Deserialize)]
 struct Verdict {
     result: String,
@@ -42,23 +42,24 @@ struct Replica {
     is_different: bool,
 }
 
-/// What was found, with the exit codes.
+/// The findings and exit codes of the two checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DifferenceReport {
-    /// Regions that were compared under writes.
+    /// Number of regions found consistent during the writes.
     pub regions: usize,
-    /// Exit code then, and once a store differed.
+    /// Exit codes of the checks before and after the store diverged.
     pub codes: (Option<i32>, Option<i32>),
-    /// Stores that were said to differ, region by region.
+    /// Ids of the stores reported as different, in region order.
     pub odd: Vec<u64>,
-    /// The store that does.
+    /// Id of the store that was made to diverge.
     pub planted_on: u64,
 }
 
-/// Checks a cluster under writes; then again after a pair was put straight into one store's engine.
+/// Checks a cluster under a write load, and again after inserting a key directly into one store's
+/// engine.
 ///
 /// # Errors
-/// The cluster or the command line fails.
+/// The cluster or the command-line tool fails.
 pub async fn difference(binary: &Path) -> Result<DifferenceReport, String> {
     let mut cluster = whole_cluster(binary).await?;
     let writing = client(&cluster.placements(), Duration::from_secs(10)).await?;
@@ -90,7 +91,7 @@ pub async fn difference(binary: &Path) -> Result<DifferenceReport, String> {
     Ok(report)
 }
 
-/// Runs `check` until every replica has told: after a start that may take a moment.
+/// Repeats `check` until every replica has reported, which may take a moment after a restart.
 async fn check(cluster: &Cluster) -> Result<(Option<i32>, Vec<Verdict>), String> {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -118,7 +119,7 @@ async fn check(cluster: &Cluster) -> Result<(Option<i32>, Vec<Verdict>), String>
     }
 }
 
-/// Puts a pair into the engine of a store that does not run, past the log.
+/// Inserts a key directly into the engine of a stopped store, bypassing the Raft log.
 fn plant(data_dir: &Path) -> Result<(), String> {
     let env: Arc<dyn Env> = OsEnv::shared();
     let dir = DataDir::open(env, data_dir, Role::Store).map_err(|error| error.to_string())?;

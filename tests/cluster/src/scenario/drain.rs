@@ -1,5 +1,5 @@
-//! A fourth store joins and one of the old is drained under load: its data moves, it becomes a
-//! tombstone, and clients must notice nothing but a little time.
+//! Adds a fourth store and drains one of the original three under load. The drained store's data
+//! moves and it becomes a tombstone. Clients may see higher latency, but no errors.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -23,59 +23,60 @@ use crate::{Cluster, Node};
 use super::WHOLE_LIMIT;
 use super::growth::fill;
 
-/// A call may take so long.
+/// Timeout of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
-/// How long is measured before and after.
+/// Duration of the measurements before the join and after the drain.
 const CALM: Duration = Duration::from_secs(20);
-/// The new store has its share, and the old one has left, within this time each.
+/// Timeout for rebalancing onto the new store, and for draining the old one.
 const MOVE_LIMIT: Duration = Duration::from_secs(300);
-/// How often progress is looked at.
+/// Interval between progress checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Records in one batch of the first load.
+/// Number of records per batch in the initial load.
 const BATCH: u64 = 200;
-/// Small regions, so that there is much to move.
+/// Store arguments that keep regions small, so that there are many to move.
 const ARGUMENTS: [&str; 2] = ["--region-split-size", "16MiB"];
 
-/// What the clients saw.
+/// The clients' statistics for one phase.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Seen {
-    /// Reads.
+    /// Statistics of the reads.
     pub reads: Stretch,
-    /// Writes.
+    /// Statistics of the writes.
     pub writes: Stretch,
 }
 
-/// What was done.
+/// The results of the drain scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct DrainReport {
-    /// Records that lie in the stores.
+    /// Number of records stored.
     pub records: u64,
-    /// Regions at the end.
+    /// Number of regions at the end.
     pub regions: u64,
-    /// Peers of the new store when it had its share.
+    /// Number of peers on the new store after rebalancing.
     pub share_of_new: u32,
-    /// From the start of the new store's process until then, in milliseconds.
+    /// Time from the start of the new store until rebalancing finished, in milliseconds.
     pub joined_ms: u64,
-    /// Peers of the old store when its drain began.
+    /// Number of peers on the old store when its drain began.
     pub peers_of_old: u32,
-    /// From the order to drain until it is a tombstone, in milliseconds.
+    /// Time from the drain request until the store became a tombstone, in milliseconds.
     pub drained_ms: u64,
-    /// How the drained store's process ended.
+    /// Exit code of the drained store's process.
     pub exit_code: Option<i32>,
-    /// With three stores.
+    /// Client statistics with the original three stores.
     pub before: Seen,
-    /// While the new one gets its share.
+    /// Client statistics during rebalancing onto the new store.
     pub joining: Seen,
-    /// While the old one is drained.
+    /// Client statistics while the old store is drained.
     pub draining: Seen,
-    /// With the three that are left.
+    /// Client statistics with the three remaining stores.
     pub after: Seen,
 }
 
-/// Loads so many records, then joins and drains under the load of so many workers.
+/// Loads `records` records, then adds one store and drains another while `workers` workers read and
+/// write.
 ///
 /// # Errors
-/// A call failed, or the stores did not get where they should.
+/// A call failed, or rebalancing or draining did not finish in time.
 pub async fn drain(binary: &Path, records: u64, workers: usize) -> Result<DrainReport, String> {
     let planned = Cluster::new(binary, 1, 4).map_err(|error| error.to_string())?;
     let mut cluster = planned.with_store_arguments(&ARGUMENTS);
@@ -139,7 +140,7 @@ async fn run(cluster: &mut Cluster, records: u64, workers: usize) -> Result<Drai
     Ok(report)
 }
 
-/// `tinykv-ctl store drain ID --wait`, as an operator types it.
+/// Runs `tinykv-ctl store drain ID --wait`, as an operator would.
 async fn drain_store(cluster: &Cluster, id: u64) -> Result<(), String> {
     let mut command = Command::new(cluster.binary());
     command
@@ -177,7 +178,7 @@ async fn until(
     }
 }
 
-/// Reads and writes in turn, of which none may fail.
+/// A workload of alternating writes and reads, none of which may fail.
 struct MixedLoad {
     stop: Arc<AtomicBool>,
     reads: Arc<Tally>,

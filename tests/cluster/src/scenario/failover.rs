@@ -1,4 +1,5 @@
-//! The store that leads most is killed with -9, and every region is asked when it writes again.
+//! Kills the store that leads the most regions, and measures the time until each region accepts
+//! writes again.
 
 use std::fmt;
 use std::path::Path;
@@ -18,28 +19,28 @@ use crate::tally::percentile;
 
 use super::{wait, whole_cluster};
 
-/// How many writes the load has made before the kill, so that it hits a busy store.
+/// Number of acknowledged writes before the kill, so that the store is busy when it is killed.
 const WARM_UP: u64 = 200;
-/// A region that does not write within this time counts as this long.
+/// The scenario fails if a region accepts no write within this time.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How long regions took to write again, in milliseconds, sorted.
+/// The times until regions accepted writes again, in milliseconds, sorted.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Distribution {
-    /// Kills.
+    /// Number of kills.
     pub rounds: u64,
-    /// Regions whose leader was killed.
+    /// Times of the regions whose leader was killed.
     pub lost_leader: Vec<u64>,
-    /// The others.
+    /// Times of the regions whose leader was on another store.
     pub kept_leader: Vec<u64>,
-    /// Writes of the load that were acknowledged; all were read back.
+    /// Number of acknowledged background writes, all of which were verified.
     pub acknowledged: u64,
-    /// Writes of the load whose fate was unknown.
+    /// Number of background writes with an unknown outcome.
     pub undetermined: u64,
 }
 
 impl Distribution {
-    /// The `percent`-th percentile over all regions.
+    /// Returns the `percent`-th percentile over all regions.
     pub fn percentile(&self, percent: usize) -> u64 {
         let mut all = [self.lost_leader.clone(), self.kept_leader.clone()].concat();
         all.sort_unstable();
@@ -74,10 +75,11 @@ impl fmt::Display for Distribution {
     }
 }
 
-/// Kills the busiest leader store `rounds` times under load and measures every region.
+/// Kills the store that leads the most regions `rounds` times under load, and measures every
+/// region's recovery time.
 ///
 /// # Errors
-/// The cluster does not become whole again, or a region has no key to write or takes no write.
+/// The cluster does not recover, or a region has no writable key or accepts no write.
 pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Distribution, String> {
     let mut cluster = whole_cluster(binary).await?;
     let client = client(&cluster.placements(), LIMIT).await?;
@@ -85,7 +87,7 @@ pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Dist
     for round in 0..rounds {
         let before = wait(&mut cluster).await?;
         let load = Load::start(&client, writers, 50, false, round);
-        // Routes are known and connections stand, as they do for clients that are at work.
+        // Warm up the routes and connections, to resemble an active client.
         for region in &before.regions {
             client
                 .put(key_in(region)?, "warm")
@@ -138,8 +140,8 @@ pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Dist
     Ok(result)
 }
 
-/// From the kill to the first write that is acknowledged. A write whose fate is unknown is
-/// followed by another one, as an application would.
+/// Measures the time from the kill to the first acknowledged write. Retries a write with an unknown
+/// outcome, as an application would.
 async fn time_until_written(
     client: RawClient,
     key: Bytes,
@@ -159,7 +161,7 @@ async fn time_until_written(
     }
 }
 
-/// The store that leads most: its id and address.
+/// Returns the id and address of the store that leads the most regions.
 pub(super) fn busiest(overview: &OverviewResponse) -> Option<(u64, String)> {
     let leaders = |store: u64| {
         let leads = |region: &&RegionStatus| {
@@ -178,7 +180,7 @@ pub(super) fn busiest(overview: &OverviewResponse) -> Option<(u64, String)> {
         .map(|store| (store.id, store.address.clone()))
 }
 
-/// A raw key that lives in the region.
+/// Returns a raw key within the region.
 fn key_in(status: &RegionStatus) -> Result<Bytes, String> {
     let region = status.region.clone().unwrap_or_default();
     let bounds = Bounds::new(&region.start_key, &region.end_key);

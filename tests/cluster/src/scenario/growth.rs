@@ -1,5 +1,5 @@
-//! One region is filled with millions of keys: it splits and splits by itself, and what came of it
-//! spreads evenly.
+//! Fills one region with millions of keys, and verifies that it splits automatically and that the
+//! resulting regions are balanced across the stores.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,48 +21,49 @@ use crate::tally::{Stretch, Tally, in_ms};
 
 use super::whole_cluster;
 
-/// A call may take so long.
+/// Timeout of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
-/// Balance may take so long after the last write.
+/// Timeout for the cluster to become balanced after the last write.
 const EVEN_LIMIT: Duration = Duration::from_secs(300);
-/// How often balance is looked at.
+/// Interval between balance checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// So far from the mean counts as even: a tenth.
+/// The largest relative deviation from the mean that counts as balanced.
 const EVEN: f64 = 0.1;
-/// One of so many records is read back.
+/// One in this many records is read back.
 const READ_BACK_EVERY: u64 = 100;
 
-/// What was loaded, and what the cluster looked like afterwards.
+/// The results of the load, and the cluster's state afterwards.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct GrowthReport {
-    /// Records written, each counted afterwards.
+    /// Number of records written, confirmed by a count afterwards.
     pub records: u64,
-    /// Records read back and found right.
+    /// Number of records read back and verified.
     pub read_back: u64,
-    /// The batches they were written in.
+    /// Statistics of the write batches.
     pub load: Stretch,
-    /// Records a second.
+    /// Write throughput.
     pub records_per_second: u64,
-    /// Regions before the load.
+    /// Number of regions before the load.
     pub regions_before: u64,
-    /// Regions at the end.
+    /// Number of regions at the end.
     pub regions: u64,
-    /// From the last write until leaders and sizes were even, in milliseconds.
+    /// Time from the last write until leaders and sizes were balanced, in milliseconds.
     pub even_after_ms: u64,
-    /// Regions led by each store.
+    /// Number of regions led by each store.
     pub leaders: Vec<u32>,
-    /// Peers on each store.
+    /// Number of peers on each store.
     pub peers: Vec<u32>,
-    /// Mebibytes of the regions on each store.
+    /// Total size of the regions on each store, in mebibytes.
     pub mebibytes: Vec<u64>,
-    /// Mebibytes of the regions that each store leads.
+    /// Total size of the regions that each store leads, in mebibytes.
     pub led_mebibytes: Vec<u64>,
 }
 
-/// Writes so many records in batches through so many writers, then waits for balance.
+/// Writes `records` records in batches from `writers` writers, then waits for the cluster to become
+/// balanced.
 ///
 /// # Errors
-/// A call failed, a record is missing, or balance did not come.
+/// A call failed, a record is missing, or the cluster did not become balanced in time.
 pub async fn growth(
     binary: &Path,
     records: u64,
@@ -105,7 +106,7 @@ async fn run(
 /// Writes every record once.
 ///
 /// # Errors
-/// The first call that failed.
+/// A write failed. The first error is returned.
 pub(super) async fn fill(
     client: &RawClient,
     records: u64,
@@ -160,7 +161,7 @@ async fn read_back(client: &RawClient, records: u64) -> Result<u64, String> {
     Ok(numbers.len() as u64)
 }
 
-/// Waits until nothing is being done any more and leaders and sizes are even.
+/// Waits until every region has a leader, and leader counts and sizes are balanced.
 async fn even(placements: &[String], report: &mut GrowthReport) -> Result<(), String> {
     let deadline = Instant::now() + EVEN_LIMIT;
     let mut look = interval(LOOK_INTERVAL);
@@ -181,7 +182,7 @@ async fn even(placements: &[String], report: &mut GrowthReport) -> Result<(), St
     }
 }
 
-/// Whether each is within a tenth of the mean, or as near to it as whole things can be.
+/// Returns whether every value is within 10% of the mean, or within 1 if that is larger.
 fn is_even(values: impl Iterator<Item = f64> + Clone) -> bool {
     let mean = values.clone().sum::<f64>() / values.clone().count().max(1) as f64;
     let allowed = (mean * EVEN).max(1.0);
@@ -224,7 +225,7 @@ mod tests {
     fn even_is_within_a_tenth() {
         assert!(is_even([100.0, 91.0, 109.0].into_iter()));
         assert!(!is_even([100.0, 80.0, 120.0].into_iter()));
-        // Of whole things no more can be asked for.
+        // Integers cannot be distributed more evenly than this.
         assert!(is_even([2.0, 2.0, 3.0].into_iter()));
     }
 }

@@ -1,5 +1,5 @@
-//! Thousands of regions of which nobody wants anything: what they cost, how soon one is awake that
-//! is wanted, and how soon all are that a killed store led.
+//! Measures thousands of idle regions: their resource usage, the latency of waking one, and their
+//! recovery time after the leader's store is killed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,53 +21,53 @@ use crate::{Cluster, Usage};
 use super::failover::busiest;
 use super::whole_cluster;
 
-/// A call may take so long.
+/// Timeout of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
-/// The regions are there, led and complete, within this time.
+/// Timeout for the splits, and for the new regions to have leaders and all their replicas.
 const SPLIT_LIMIT: Duration = Duration::from_secs(600);
-/// How long nobody touches the cluster before it is measured: the default of
-/// `--hibernate-after-s` several times over.
+/// Idle time before a measurement: several times the default of `--hibernate-after-s`.
 const FALL_ASLEEP: Duration = Duration::from_secs(30);
-/// How long is measured.
+/// Duration of the resource usage measurement.
 const MEASURED: Duration = Duration::from_secs(60);
-/// How many sleeping regions are read, one after the other.
+/// Number of hibernating regions that are read, one at a time.
 const FIRST_READS: usize = 200;
-/// Writes under way at once after the kill.
+/// Maximum number of writes in flight after the kill.
 const WRITES_AT_ONCE: usize = 256;
 
-/// What sleeping regions cost.
+/// The measured cost of hibernating regions.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct IdleReport {
-    /// Regions.
+    /// Number of regions.
     pub regions: u64,
-    /// From the first order to split until all were there with all their peers, in seconds.
+    /// Time from the first split request until all regions were fully replicated, in seconds.
     pub split_seconds: f64,
-    /// Time on a processor of all processes together while nothing happened, in percent of one core.
+    /// Total CPU usage of all processes while idle, in percent of one core.
     pub cpu_percent: f64,
-    /// The same of each process, placement first.
+    /// Idle CPU usage of each process, placement first, in percent of one core.
     pub cpu_percent_each: Vec<f64>,
     /// Resident memory of each process, in mebibytes.
     pub resident_mebibytes: Vec<u64>,
-    /// First reads of sleeping regions: the middle one, in microseconds.
+    /// Median latency of the first read of a hibernating region, in microseconds.
     pub first_read_p50_us: u64,
-    /// What 99 of 100 did not exceed.
+    /// 99th percentile latency of the first read, in microseconds.
     pub first_read_p99_us: u64,
-    /// The longest.
+    /// Maximum latency of the first read, in microseconds.
     pub first_read_longest_us: u64,
-    /// Regions that the killed store led.
+    /// Number of regions that the killed store led.
     pub lost_leaders: u32,
-    /// From the kill until every region had acknowledged a write: the middle one, in milliseconds.
+    /// Median time from the kill until a region acknowledged a write, in milliseconds.
     pub writable_p50_ms: u64,
-    /// What 99 of 100 regions did not exceed.
+    /// 99th percentile of the time until a region acknowledged a write, in milliseconds.
     pub writable_p99_ms: u64,
-    /// The last region.
+    /// Time until the last region acknowledged a write, in milliseconds.
     pub writable_longest_ms: u64,
 }
 
-/// Cuts the key space into so many regions, lets them sleep, measures, and kills a store.
+/// Splits the key space into `regions` regions, lets them hibernate, measures their cost, and then
+/// kills a store.
 ///
 /// # Errors
-/// The regions did not come about, or a call failed.
+/// The splits did not complete, or a call failed.
 pub async fn idle(binary: &Path, regions: u64) -> Result<IdleReport, String> {
     let mut cluster = whole_cluster(binary).await?;
     let done = run(&mut cluster, regions).await;
@@ -88,7 +88,7 @@ async fn run(cluster: &mut Cluster, regions: u64) -> Result<IdleReport, String> 
         ..IdleReport::default()
     };
     let client = client(&placements, CALL_LIMIT).await?;
-    // Routes are known and connections stand.
+    // Warm up the routes and connections.
     for key in &keys {
         let read = client.get(key.clone()).await;
         read.map_err(|error| error.to_string())?;
@@ -101,7 +101,7 @@ async fn run(cluster: &mut Cluster, regions: u64) -> Result<IdleReport, String> 
     Ok(report)
 }
 
-/// What the processes use while nothing happens.
+/// Measures the CPU and memory usage of the idle processes.
 async fn cost(cluster: &Cluster, report: &mut IdleReport) -> Result<(), String> {
     let begin = Instant::now();
     let before = usages(cluster)?;
@@ -149,7 +149,8 @@ async fn first_reads(
     Ok(())
 }
 
-/// Kills the store that leads most, and writes to every region until it acknowledges.
+/// Kills the store that leads the most regions, and writes to every region until it acknowledges a
+/// write.
 async fn kill(
     cluster: &mut Cluster,
     client: &RawClient,
@@ -176,7 +177,7 @@ async fn kill(
                 let turn = turns.acquire().await.map_err(|error| error.to_string())?;
                 let put = client.put(key.clone(), "awake").await;
                 drop(turn);
-                // A write of unknown fate is followed by another one, as an application would.
+                // Retry a write with an unknown outcome, as an application would.
                 if put.is_ok() {
                     return Ok(in_ms(begin.elapsed()));
                 }
@@ -195,7 +196,7 @@ async fn kill(
     Ok(())
 }
 
-/// The first key of a region.
+/// Returns the start key of a region.
 fn key(number: u64) -> Bytes {
     Bytes::from(format!("i{number:06}"))
 }

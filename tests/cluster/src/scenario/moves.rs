@@ -1,5 +1,5 @@
-//! Regions are split, moved and led from elsewhere, again and again, under load of which no call
-//! may fail.
+//! Repeatedly splits regions, moves peers and transfers leadership, under a workload in which no
+//! call may fail.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,36 +16,36 @@ use crate::relocation::{move_to_free_store, transfer_to_follower};
 
 use super::start;
 
-/// One more than the replicas, so that there is somewhere to move to.
+/// Number of stores: one more than the replica count, so that a peer can always move.
 const STORES: usize = 4;
 
-/// How long one request may take.
+/// Timeout of one split, move or leader transfer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 
-/// A call may take so long, far more than a move needs.
+/// Timeout of one client call, far longer than a move takes.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// What was done, and what the load saw.
+/// The results of the moves scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct MovesReport {
-    /// Splits.
+    /// Number of splits.
     pub splits: u64,
-    /// Peers moved to another store.
+    /// Number of peers moved to another store.
     pub moves: u64,
-    /// Leaderships handed over.
+    /// Number of leader transfers.
     pub transfers: u64,
-    /// The longest of each in milliseconds.
+    /// Durations of the slowest split, leader transfer and move, in that order, in milliseconds.
     pub slowest_ms: [u64; 3],
-    /// Regions at the end.
+    /// Number of regions at the end.
     pub regions: u64,
-    /// The load.
+    /// Statistics of the workload.
     pub load: Exact,
 }
 
-/// Splits, moves and hands over for so many rounds, and for at least so long.
+/// Performs splits, leader transfers and moves for at least `rounds` rounds and at least `time`.
 ///
 /// # Errors
-/// A call failed, a read was stale, or a request did not come true.
+/// A call failed, a read was stale, or a request did not complete in time.
 pub async fn moves(
     binary: &Path,
     rounds: u64,
@@ -81,7 +81,7 @@ async fn run(
     Ok(report)
 }
 
-/// Cuts at a key, then hands over and moves what lies behind it.
+/// Splits at a key, then transfers the leadership and moves a peer of the region that starts there.
 async fn one_round(
     placements: &[String],
     at: &str,
@@ -97,7 +97,7 @@ async fn one_round(
     report.transfers += 1;
     slowest(&mut report.slowest_ms[1], begin);
 
-    // The old leader's peer, which led until a moment ago.
+    // Move the previous leader's peer.
     let begin = Instant::now();
     move_to_free_store(placements, at, Some(leader), REQUEST_LIMIT).await?;
     report.moves += 1;

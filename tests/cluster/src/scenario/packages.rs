@@ -1,5 +1,5 @@
-//! Debian's package index goes in through `import` and comes out through `export`, byte for byte,
-//! over many regions, while stores are killed with -9 and regions are split and moved.
+//! Round-trips Debian's package index through `import` and `export` across many regions, and
+//! compares it byte for byte. During the import, stores are killed and regions are split and moved.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -18,50 +18,50 @@ use crate::{Cluster, Node};
 
 use super::{start, wait};
 
-/// One more than the replicas, so that there is somewhere to move to.
+/// Number of stores: one more than the replica count, so that a peer can always move.
 const STORES: usize = 4;
 
-/// Regions that the keys are cut into.
+/// Number of regions that the keys are split into.
 const PARTS: usize = 12;
 
-/// How long a killed store stays down.
+/// Downtime of a killed store.
 const DOWN: Duration = Duration::from_millis(700);
 
-/// How long one request may take.
+/// Timeout of one split, move or leader transfer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long an import or export may take.
+/// Timeout of an import or export.
 const RUN_LIMIT: Duration = Duration::from_secs(3600);
 
-/// What went in and out, and through what.
+/// The results of the packages scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PackagesReport {
-    /// Records imported.
+    /// Number of records imported.
     pub records: u64,
-    /// Bytes of the lines imported.
+    /// Total size of the imported lines, in bytes.
     pub bytes: u64,
-    /// Different names, each exported once.
+    /// Number of distinct names, each exported once.
     pub names: u64,
-    /// Regions at the end, those without a package among them.
+    /// Number of regions at the end, including those that hold no package.
     pub regions: u64,
-    /// Stores killed while records went in.
+    /// Number of stores killed during the import.
     pub kills: u64,
-    /// Splits while records went in.
+    /// Number of splits during the import.
     pub splits: u64,
-    /// Leaderships handed over while records went in.
+    /// Number of leader transfers during the import.
     pub transfers: u64,
-    /// Peers moved while records went in.
+    /// Number of peers moved during the import.
     pub moves: u64,
-    /// Seconds the import took, with all that happened meanwhile.
+    /// Duration of the import, including the injected faults.
     pub import_seconds: f64,
-    /// Seconds the export took.
+    /// Duration of the export.
     pub export_seconds: f64,
 }
 
 /// Imports these packages under faults and exports them again.
 ///
 /// # Errors
-/// What came out is not what went in, or something did not come about.
+/// The export differs from the input, or a step did not complete.
 pub async fn packages(binary: &Path, packages: &Packages) -> Result<PackagesReport, String> {
     let planned = Cluster::new(binary, 1, STORES).map_err(|error| error.to_string())?;
     let mut cluster = start(planned).await?;
@@ -82,7 +82,7 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
     let mut import = ctl(cluster, &["import", "--resend"])?;
     let mut stdin = import.stdin.take().ok_or("the import reads nothing")?;
     let borders = packages.borders(PARTS);
-    // A portion for each round, so that records go in through all of them.
+    // Feed one portion per round, so that the import is active during every round.
     let portion = lines.len().div_ceil(borders.len().max(1)).max(1);
     let mut portions = lines.chunks(portion);
     for (round, border) in borders.iter().enumerate() {
@@ -112,7 +112,8 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
     Ok(report)
 }
 
-/// Kills a store for a while; cuts a region, hands it over and moves a peer of it.
+/// Kills and restarts a store, then splits a region, transfers its leadership and moves one of its
+/// peers.
 async fn disturb(
     cluster: &mut Cluster,
     round: usize,
@@ -136,7 +137,7 @@ async fn disturb(
     Ok(())
 }
 
-/// Starts the command line with these arguments.
+/// Starts the command-line tool with these arguments.
 fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String> {
     Command::new(cluster.binary())
         .args(["-u", &cluster.placements().join(",")])
@@ -149,7 +150,7 @@ fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Waits for its end, which must be a good one.
+/// Waits for `child` to exit, and returns an error unless it succeeds.
 async fn end(child: Child, what: &str) -> Result<(), String> {
     let output = tokio::time::timeout(RUN_LIMIT, child.wait_with_output()).await;
     let output = output.map_err(|_| format!("{what} did not end"))?;
@@ -165,7 +166,7 @@ async fn end(child: Child, what: &str) -> Result<(), String> {
     }
 }
 
-/// Tells the first line that differs.
+/// Compares the export with the expected output, and reports the first line that differs.
 fn compare(found: &[u8], expected: &[u8]) -> Result<(), String> {
     if found == expected {
         return Ok(());

@@ -1,8 +1,8 @@
-//! Three placement members, whose leader is killed with -9 again and again under load.
+//! Repeatedly kills the leader of three placement members under load.
 //!
-//! Calls of clients that know their routes need no placement: none of them may fail. Ids and
-//! timestamps are drawn all the time and must never repeat or go back; regions must be split again
-//! soon after each kill.
+//! No client call may fail, because clients with cached routes do not need placement. Ids and
+//! timestamps are allocated throughout: ids must be unique and timestamps must increase. Splits
+//! must work again soon after each kill.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,27 +19,27 @@ use crate::operator::split;
 
 use super::{start, wait};
 
-/// A call may take so long.
+/// Timeout of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// What happened.
+/// The results of the placement scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PlacementReport {
-    /// Leaders killed.
+    /// Number of leaders killed.
     pub kills: u64,
-    /// From each kill until a region was split, in milliseconds, sorted.
+    /// Time from each kill until a region was split, in milliseconds, sorted.
     pub split_after_ms: Vec<u64>,
-    /// Ids and timestamps.
+    /// Statistics of the allocated ids and timestamps.
     pub drawn: Drawn,
-    /// The load.
+    /// Statistics of the workload.
     pub load: Exact,
 }
 
-/// Kills the leading member `kills` times, once in each `pause`. After each kill a region must be
-/// split within `split_limit`.
+/// Kills the placement leader `kills` times, at intervals of `pause`. After each kill, a region
+/// must be split within `split_limit`.
 ///
 /// # Errors
-/// A call failed, an id or timestamp repeated, or splits do not work again.
+/// A call failed, an id or timestamp was repeated, or a split did not complete in time.
 pub async fn placement(
     binary: &Path,
     kills: u64,

@@ -1,4 +1,4 @@
-//! Every process is killed with -9 in the same moment, under load, again and again.
+//! Repeatedly kills all processes at once under load.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,28 +9,28 @@ use crate::load::{Load, client};
 
 use super::{wait, whole_cluster};
 
-/// How many writes are acknowledged before the lights go out.
+/// Number of acknowledged writes before each kill.
 const WRITES_MIN: u64 = 500;
-/// How long that may take.
+/// Timeout for reaching `WRITES_MIN`.
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
 
-/// What was written, and through how many deaths.
+/// The results of the power scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct PowerReport {
-    /// Times that everything was killed.
+    /// Number of times that all processes were killed.
     pub rounds: u64,
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// Writes whose fate was unknown.
+    /// Number of writes with an unknown outcome.
     pub undetermined: u64,
-    /// Keys read back over all rounds.
+    /// Number of keys read back, summed over all rounds.
     pub checked: usize,
 }
 
-/// Kills everything `rounds` times; after each, all keys of all rounds are read back.
+/// Kills all processes `rounds` times. After each restart, verifies the keys of all rounds so far.
 ///
 /// # Errors
-/// An acknowledged write is lost, or the cluster does not come back.
+/// An acknowledged write is lost, or the cluster does not recover.
 pub async fn power(binary: &Path, rounds: u64, writers: usize) -> Result<PowerReport, String> {
     let mut cluster = whole_cluster(binary).await?;
     let mut report = PowerReport::default();

@@ -1,4 +1,4 @@
-//! Records are written while one store after the other is killed with -9 and started again.
+//! Writes records while the stores are killed and restarted one at a time.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,28 +14,28 @@ use crate::{Cluster, Node};
 
 use super::{wait, whole_cluster};
 
-/// How long a killed store stays down.
+/// Minimum downtime of a killed store.
 const DOWN: Duration = Duration::from_millis(700);
 
-/// What was written, and through how many deaths.
+/// The results of the rolling scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct RollingReport {
-    /// Records read back and found right.
+    /// Number of records read back and verified.
     pub records: usize,
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// Writes whose fate was unknown.
+    /// Number of writes with an unknown outcome.
     pub undetermined: u64,
-    /// `kill -9`.
+    /// Number of stores killed.
     pub kills: u64,
-    /// Of those, the ones that hit the leader of a region that was being written.
+    /// Number of kills that hit the leader of a region being written.
     pub leader_kills: u64,
-    /// From the first write to the last restart.
+    /// Time from the first write to the last restart.
     pub seconds: f64,
 }
 
-/// Writes `records` records through `writers` writers in as many portions as there are kills;
-/// in the middle of each portion a store is killed.
+/// Writes `records` records from `writers` writers, in `kills` portions. Kills a store in the
+/// middle of each portion.
 ///
 /// # Errors
 /// An acknowledged record is missing or wrong, or the cluster does not recover.
@@ -84,7 +84,7 @@ pub async fn rolling(
     Ok(report)
 }
 
-/// Whether the store leads the region that the writers' keys lie in.
+/// Returns whether the store leads the region that contains the writers' keys.
 async fn leads(cluster: &Cluster, client: &RawClient, node: Node) -> bool {
     let Some(whole) = overview(&cluster.placements()).await else {
         return false;

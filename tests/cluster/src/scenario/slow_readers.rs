@@ -1,5 +1,5 @@
-//! Clients of Redis's protocol that ask for more than they read: what the other clients of the same
-//! store notice.
+//! Measures how Redis protocol clients that do not read their replies affect other clients of the
+//! same store.
 
 use std::io;
 use std::path::Path;
@@ -15,33 +15,34 @@ use crate::{Cluster, Node, Usage};
 use super::connections::expect;
 use super::whole_cluster;
 
-/// The value that is asked for, in bytes, and how often by each client that does not read.
+/// The size of the requested value in bytes, and the number of requests per slow reader,
+/// respectively.
 const VALUE_BYTES: usize = 1 << 20;
 const LARGE_ANSWERS: usize = 200;
-/// Clients that read their answers.
+/// Number of normal clients, which read their replies.
 const OTHERS: usize = 8;
 
-/// What the other clients noticed.
+/// The effect of slow readers on the normal clients.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct SlowReadersReport {
-    /// Clients that did not read.
+    /// Number of clients that did not read their replies.
     pub slow_readers: usize,
-    /// Reads and writes of the others without them, a stretch in each round.
+    /// Statistics of the normal clients without slow readers, one entry per round.
     pub without: Vec<Stretch>,
-    /// The same beside them.
+    /// Statistics of the normal clients with slow readers, one entry per round.
     pub beside: Vec<Stretch>,
-    /// The middle one of the 99th percentiles without them, in microseconds.
+    /// Median of the rounds' 99th percentile latencies without slow readers, in microseconds.
     pub p99_us_without: u32,
-    /// The same beside them.
+    /// Median of the rounds' 99th percentile latencies with slow readers, in microseconds.
     pub p99_us_beside: u32,
-    /// The most memory that the store held, in mebibytes.
+    /// The store's peak resident memory, in mebibytes.
     pub resident_peak_mebibytes: u64,
 }
 
-/// Measures reads and writes at one store, in turn without and beside clients that do not read.
+/// Measures reads and writes at one store, alternately without and with slow readers.
 ///
 /// # Errors
-/// A command of the others was not answered as it should be.
+/// A normal client received a wrong reply or none.
 pub async fn slow_readers(
     binary: &Path,
     slow_readers: usize,
@@ -67,7 +68,7 @@ fn measure(
         slow_readers,
         ..SlowReadersReport::default()
     };
-    // Connections, routes and buffers come first.
+    // Warm up the connections, routes and buffers.
     others(address, stretch / 4)?;
     for _ in 0..rounds {
         report.without.push(others(address, stretch)?);
@@ -90,7 +91,7 @@ fn ask_without_reading(address: &str) -> io::Result<Connection> {
     Ok(connection)
 }
 
-/// What clients notice that read and write small values for a while.
+/// Measures clients that write and read small values for the duration `stretch`.
 fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
     let (tally, end) = (Tally::new(), Instant::now() + stretch);
     let work = |number: usize| -> io::Result<()> {

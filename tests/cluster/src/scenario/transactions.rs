@@ -1,5 +1,5 @@
-//! Transactions of Redis's clients while stores are killed and regions are split: there is an order that
-//! explains every answer, and what `EXEC` wrote is seen as a whole or not at all.
+//! Runs Redis transactions while stores are killed and regions are split. The history must be
+//! linearizable, and the writes of each `EXEC` must be atomic.
 
 use std::io;
 use std::path::Path;
@@ -19,36 +19,38 @@ use tinykv_checker::{Action, Checked, Operation, Outcome, check};
 
 use super::whole_cluster;
 
-/// Clients at the same time.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 4;
-/// How many transactions each of them makes at least in a round.
+/// Minimum number of transactions per client and round.
 const TRANSACTIONS: u64 = 300;
-/// Values and transactions between two disturbances, and how often they are counted.
+/// The number of values and transaction numbers used between two faults, and the interval for
+/// polling that count, respectively.
 const BETWEEN: u64 = 200;
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a region may take to be cut, or the clients to go on after a kill.
+/// Timeout for a split, and for the clients to make progress after a kill.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What was done, and seen.
+/// The results of the transactions scenario.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct TransactionsReport {
-    /// Histories, each of keys of its own; all were linearizable.
+    /// Number of histories checked for linearizability, each with its own keys.
     pub histories: u64,
-    /// Stores that were killed.
+    /// Number of stores killed.
     pub kills: u64,
-    /// Regions that were cut.
+    /// Number of splits.
     pub splits: u64,
-    /// Operations whose effect or result a client was told.
+    /// Number of operations whose effect or result was reported to a client.
     pub succeeded: usize,
-    /// Operations whose fate was open.
+    /// Number of operations with an unknown outcome.
     pub unknown: usize,
 }
 
-/// Lets clients use `MULTI`, `EXEC` and `WATCH` while stores are killed and regions are cut, and checks
-/// what they saw; again with new keys until the time is over, and at least once.
+/// Runs clients that use `MULTI`, `EXEC` and `WATCH` while stores are killed and regions are split,
+/// and checks their history. Runs at least once, and repeats with new keys until `lasts` has
+/// elapsed.
 ///
 /// # Errors
-/// No order explains what the clients saw, or the cluster does not go on.
+/// The history is not linearizable, or the cluster stops making progress.
 pub async fn transactions(binary: &Path, lasts: Duration) -> Result<TransactionsReport, String> {
     let mut cluster = whole_cluster(binary).await?;
     let (mut report, begin) = (TransactionsReport::default(), Instant::now());
@@ -70,7 +72,7 @@ async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result
         keys: ["a", "b", "c"].map(|name| format!("{{{number:04}}}{name}")),
         next: AtomicU64::new(1),
     });
-    // The clients end once this is gone.
+    // The clients stop once the sender is dropped.
     let (disturbs, disturbed) = watch::channel(());
     let clients = (0..CLIENTS).map(|id| {
         let shared = Arc::clone(&shared);
@@ -89,7 +91,8 @@ async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result
     check(&history).map_err(|violation| violation.to_string())
 }
 
-/// Kills stores one after the other, and cuts regions in between: around the keys, not between them.
+/// Alternates between splitting regions and killing the stores in turn. The splits fall around the
+/// clients' keys, never between them.
 async fn disturb(
     cluster: &mut Cluster,
     shared: &Shared,
@@ -115,14 +118,14 @@ async fn disturb(
     Ok(())
 }
 
-/// What all clients share.
+/// State shared by all clients.
 struct Shared {
     began: Instant,
-    /// Where the stores speak Redis's protocol.
+    /// The Redis protocol addresses of the stores.
     resp: Vec<String>,
-    /// Keys that are changed together; they stay in one region.
+    /// Keys that are modified together. They stay in one region.
     keys: [String; 3],
-    /// The next value or number of a transaction; each is used once.
+    /// The next unique number, used for values and transactions.
     next: AtomicU64,
 }
 
@@ -135,7 +138,7 @@ impl Shared {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the clients have made many more transactions.
+    /// Waits until the clients have advanced `next` by `BETWEEN`.
     async fn until_more(&self) -> Result<(), String> {
         let wanted = self.next.load(Ordering::Relaxed) + BETWEEN;
         let deadline = Instant::now() + PATIENCE;
@@ -151,10 +154,10 @@ impl Shared {
 
 struct Client<'a> {
     shared: &'a Shared,
-    /// Closed once the cluster has seen all that is done to it.
+    /// Closed once all faults have been injected.
     disturbed: watch::Receiver<()>,
     id: u64,
-    /// Which store is asked next.
+    /// Index of the store that was tried last.
     store: usize,
     connection: Option<Connection>,
     history: Vec<Operation>,
@@ -188,7 +191,7 @@ impl<'a> Client<'a> {
         Ok(self.history)
     }
 
-    /// Writes all keys as one.
+    /// Writes all keys in one transaction.
     fn write_all(&mut self) -> Result<(), String> {
         let value = format!("v{}", self.shared.next());
         let keys = self.shared.keys.each_ref().map(String::as_str);
@@ -203,7 +206,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Reads all keys as one.
+    /// Reads all keys in one transaction.
     fn read_all(&mut self) -> Result<(), String> {
         let keys = self.shared.keys.each_ref().map(String::as_str);
         let gets = keys.map(|key| vec!["GET", key]);
@@ -220,7 +223,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Replaces the value of a key if nobody else does meanwhile.
+    /// Replaces the value of a key, unless another client changes it first.
     fn replace(&mut self, key: &str) -> Result<(), String> {
         let begin = self.shared.now();
         let watched = self.call(&["WATCH", key]);
@@ -228,7 +231,7 @@ impl<'a> Client<'a> {
             return Ok(());
         }
         let Ok(found @ (Answer::Bulk(_) | Answer::Null)) = self.call(&["GET", key]) else {
-            // The connection still watches.
+            // Drop the connection, because its `WATCH` is still active.
             self.connection = None;
             return Ok(());
         };
@@ -254,7 +257,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Sends commands as one transaction; when that began, and the answer of `EXEC`.
+    /// Sends commands as one transaction. Returns the start time and the reply to `EXEC`.
     fn execute(&mut self, commands: &[Vec<&str>]) -> (u64, io::Result<Answer>) {
         let begin = self.shared.now();
         let mut bytes = command(&[b"MULTI"]);
@@ -272,7 +275,7 @@ impl<'a> Client<'a> {
         self.exchange(&command(&words), 1)
     }
 
-    /// Sends bytes and reads so many answers, of which the last counts.
+    /// Sends `bytes`, reads `answers` replies, and returns the last one.
     fn exchange(&mut self, bytes: &[u8], answers: usize) -> io::Result<Answer> {
         let connection = self.connection.take();
         let mut connection = connection.ok_or(io::ErrorKind::NotConnected)?;
@@ -285,7 +288,7 @@ impl<'a> Client<'a> {
         Ok(last)
     }
 
-    /// A connection to the next store that takes one.
+    /// Connects to the next store that accepts a connection.
     fn connect(&mut self) -> Result<Connection, String> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -298,7 +301,7 @@ impl<'a> Client<'a> {
         Err("no store takes a connection".to_owned())
     }
 
-    /// Notes operations that took effect at one instant.
+    /// Records operations that took effect atomically.
     fn note<'k>(
         &mut self,
         begin: u64,
@@ -319,7 +322,7 @@ impl<'a> Client<'a> {
     }
 }
 
-/// What is known of a write without an ordinary answer.
+/// Classifies the outcome of a write that got an error or no reply.
 fn failed(answer: &io::Result<Answer>) -> Result<Outcome, String> {
     match answer {
         Ok(answer) if answer.is_error("TRYAGAIN ") => Ok(Outcome::DefinitelyNot),

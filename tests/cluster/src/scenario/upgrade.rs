@@ -1,6 +1,6 @@
-//! A cluster of an older release becomes one of this release, one process after the other, under
-//! load of which no call may fail. It goes back the same way until the cluster version is raised; from
-//! then on the older program is refused.
+//! Performs a rolling upgrade from an older release to this one, under a workload in which no call
+//! may fail. A rolling downgrade must work until the cluster version is raised. After that, the
+//! older program must refuse to start.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,40 +15,42 @@ use crate::exact::{Exact, ExactLoad};
 use crate::load::client;
 use crate::{Cluster, Node};
 
-/// A call may take so long: a store that stops hands its leaderships over first.
+/// Timeout of one call. A stopping store transfers its leaderships first.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a process may take to stop.
+/// Timeout for a process to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long the cluster version may be refused, and how often it is tried.
+/// The timeout and the retry interval for raising the cluster version, respectively.
 const RAISE_LIMIT: Duration = Duration::from_secs(10);
 const RAISE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The exit code of a program that is refused its data directory.
+/// The exit code of a program that rejects its data directory.
 const REFUSED: i32 = 3;
 
-/// What was replaced, and what the load saw.
+/// The results of the upgrade scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct UpgradeReport {
-    /// Processes that went on as the other release.
+    /// Number of times that a process was restarted with the other release.
     pub replaced: u64,
-    /// The longest time from the request to stop until the cluster was whole again, in milliseconds.
+    /// The longest time from a stop request until the cluster was fully replicated again, in
+    /// milliseconds.
     pub slowest_ms: u64,
-    /// Processes of the older release that were refused once the cluster version was raised.
+    /// Number of processes of the older release that refused to start after the cluster version was
+    /// raised.
     pub refused: u64,
-    /// The load.
+    /// Statistics of the workload.
     pub load: Exact,
 }
 
-/// Founds a cluster of `members` placement members and three stores with the `old` program, and
-/// replaces each process by the `new` one, by the `old` one, and by the `new` one again. If the `new`
-/// program has a higher cluster version, it raises the version, after which the `old` program must be
-/// refused. Both programs play every role.
+/// Starts `members` placement members and three stores with the `old` program. Then restarts each
+/// process with `new`, with `old`, and with `new` again. If `new` supports a higher cluster
+/// version, raises the version and verifies that `old` refuses to start. Both programs must support
+/// every role.
 ///
 /// # Errors
-/// A call failed, a read was stale, the cluster did not become whole, or the `old` program was let in at
-/// the end.
+/// A call failed, a read was stale, the cluster did not recover, or the `old` program still started
+/// after the version was raised.
 pub async fn upgrade(
     old: &Path,
     new: &Path,
@@ -102,8 +104,8 @@ async fn run(
     }
 }
 
-/// Raises the cluster version, as an operator does who will not go back. It is refused until placement has
-/// heard the last process say what it is now.
+/// Raises the cluster version, which rules out a downgrade. Retries, because placement rejects the
+/// request until every process has reported its new version.
 async fn raise(cluster: &Cluster) -> Result<(), String> {
     let version = CLUSTER_VERSION_MAX.to_string();
     let begin = Instant::now();
@@ -117,7 +119,7 @@ async fn raise(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// What `tinykv-ctl` answers.
+/// Runs `tinykv-ctl` and returns its standard output.
 async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let output = Command::new(cluster.program(Node::Store(0)))
         .args(["-u", &cluster.placements().join(","), "--timeout", "30"])
@@ -131,7 +133,8 @@ async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Starts the `old` program on the data of a process, which must refuse it, and then the right one.
+/// Verifies that the `old` program rejects a process's data, then restarts the process with its
+/// previous program.
 async fn refuse(cluster: &mut Cluster, node: Node, old: &Path) -> Result<(), String> {
     let right = cluster.program(node).to_owned();
     stop(cluster, node).await?;
@@ -148,8 +151,8 @@ async fn refuse(cluster: &mut Cluster, node: Node, old: &Path) -> Result<(), Str
     wait(cluster).await.map(|_| ())
 }
 
-/// Replaces a store of the old release, which asks the others only once to take over its leaderships:
-/// before it is stopped it has to lead nothing.
+/// Evicts the leaders from a store of the old release and then replaces it. That release tries only
+/// once to transfer its leaderships when it stops.
 async fn replace_leaderless(
     cluster: &mut Cluster,
     node: Node,
@@ -170,7 +173,7 @@ async fn replace_leaderless(
     cancelled.map(|_| ())
 }
 
-/// Stops a process as an operator does, and starts the other program on its data.
+/// Stops a process gracefully and starts `program` on its data.
 async fn replace(cluster: &mut Cluster, node: Node, program: &Path) -> Result<(), String> {
     stop(cluster, node).await?;
     cluster.set_program(node, program);
@@ -178,7 +181,7 @@ async fn replace(cluster: &mut Cluster, node: Node, program: &Path) -> Result<()
     wait(cluster).await.map(|_| ())
 }
 
-/// Stops a process as an operator does.
+/// Stops a process with SIGTERM and waits for it to exit successfully.
 async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
     let stop = cluster.signal(node, libc::SIGTERM);
     stop.map_err(|error| error.to_string())?;

@@ -1,5 +1,5 @@
-//! Wall clocks jump by seconds to a year, in both directions, on one process, some or all; and a
-//! process that starts again finds its monotonic clocks elsewhere (C3).
+//! Moves the wall clocks of one, some or all processes forward or back, by a second to a year. Also
+//! restarts processes with different monotonic clocks (C3).
 
 use crate::chaos::fleet::{PLACEMENTS, STORES};
 
@@ -25,7 +25,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
             scene.count("clocks_set", 1);
         }
     }
-    // The library looks once in a second.
+    // libfaketime rereads the offset once per second.
     scene.hold(2_000, 5_000).await;
     if scene.random.chance(2) {
         let node = scene.fleet.target(scene.random).await;

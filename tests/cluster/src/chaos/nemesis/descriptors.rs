@@ -1,5 +1,5 @@
-//! Running processes may have no more file descriptors than they have open, or a few more, which
-//! idle connections take.
+//! Lowers the file descriptor limit of running processes to their current usage or slightly above.
+//! Idle connections then use up the remaining descriptors.
 
 use std::io;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
 
 use super::Scene;
 
-/// Idle connections to each process beyond the descriptors that it has left.
+/// Number of idle connections opened to each process in excess of its free descriptors.
 const IDLE_MORE: u64 = 8;
-/// How long one of them may take to come about: the kernel accepts it, or its queue is full.
+/// Timeout for opening an idle connection. The kernel completes it at once unless the accept queue
+/// is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
@@ -35,7 +36,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         let address = scene.fleet.cluster.address(node).to_owned();
         for _ in 0..left + IDLE_MORE {
             let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
-            // One that is refused takes no descriptor.
+            // A refused connection uses no descriptor.
             idle.extend(connection.ok().and_then(Result::ok));
         }
     }
@@ -52,33 +53,33 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     }
     drop(idle);
     for (process, _, before) in limits {
-        // A process that has ended is seen by the caller.
+        // The caller detects a process that has exited.
         let _ = limit(process, before);
     }
     scene.hold(500, 2_000).await;
     Ok(())
 }
 
-/// How many descriptors a process has open.
+/// Returns the number of descriptors that a process has open.
 fn open(process: u32) -> io::Result<u64> {
     Ok(std::fs::read_dir(format!("/proc/{process}/fd"))?.count() as u64)
 }
 
-/// Changes the soft limit of a running process; the one before.
+/// Sets the soft descriptor limit of a running process and returns the previous limit.
 fn limit(process: u32, most: u64) -> io::Result<u64> {
     let mut before = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
     let process = process as libc::pid_t;
-    // SAFETY: the call fills the structure it is given.
+    // SAFETY: the call only writes to `before`, which outlives it.
     let asked =
         unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, std::ptr::null(), &mut before) };
     let after = libc::rlimit {
         rlim_cur: most,
         rlim_max: before.rlim_max,
     };
-    // SAFETY: the call reads the structure it is given.
+    // SAFETY: the call only reads `after`, which outlives it.
     let set =
         || unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, &after, std::ptr::null_mut()) };
     match asked == 0 && set() == 0 {

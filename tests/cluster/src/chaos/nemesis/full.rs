@@ -1,4 +1,4 @@
-//! Disks fill up, wholly or below what is kept in reserve, and have room again (D8).
+//! Fills disks, completely or to below the store's reserve, and then frees the space (D8).
 
 use crate::chaos::fleet::{PLACEMENTS, STORES};
 

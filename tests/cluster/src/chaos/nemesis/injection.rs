@@ -1,11 +1,11 @@
-//! Faults in the fsyncs of a running process, injected by `strace`.
+//! Injects faults into the fsyncs of a running process, using `strace`.
 
 use std::process::{Child, Command, Stdio};
 
 use crate::chaos::fleet::Fleet;
 use crate::{Node, Site};
 
-/// `strace` on a process. Dropping it ends the fault.
+/// An `strace` attached to a process. Dropping it ends the fault.
 pub(super) struct Injection(Child);
 
 impl Injection {
@@ -30,7 +30,7 @@ impl Injection {
 
 impl Drop for Injection {
     fn drop(&mut self) {
-        // It may have ended with the process.
+        // `strace` may have exited along with the traced process.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

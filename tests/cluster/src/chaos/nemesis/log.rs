@@ -1,5 +1,5 @@
-//! Log lines cannot be written: the disk of the log is full, or the program that read them from a
-//! pipe has ended. Nothing else may change.
+//! Makes log writes fail, with a full log disk or a pipe that has no reader. The processes must be
+//! otherwise unaffected.
 
 use crate::Output;
 
@@ -11,7 +11,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         log.fill()?;
     }
     scene.count("log_disks_filled", scene.fleet.logs.len() as u64);
-    // A process that starts has much to say.
+    // Restart processes, because they log a lot at startup.
     let full = scene.fleet.target(scene.random).await;
     let piped = scene.fleet.target(scene.random).await;
     for node in [full, piped] {

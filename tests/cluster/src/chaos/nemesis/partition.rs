@@ -1,4 +1,4 @@
-//! Links are cut: which ones, by shape.
+//! Network partitions of various shapes.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::health::leading_member;
 
 use super::Scene;
 
-/// What a partition looks like.
+/// The shape of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
     Isolate,
@@ -21,7 +21,7 @@ pub(super) enum Shape {
     Leaders,
 }
 
-/// A directed link between places.
+/// A directed link, as a pair of node indexes.
 type Link = (usize, usize);
 
 pub(super) async fn strike(scene: &mut Scene<'_>, shape: Shape) -> Result<(), String> {
@@ -51,7 +51,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>, shape: Shape) -> Result<(), St
     Ok(())
 }
 
-/// The links that a partition cuts.
+/// Returns the links that a partition cuts.
 fn cut(shape: Shape, targets: &[usize], random: &mut Prng) -> Vec<Link> {
     let all = 0..PLACEMENTS + STORES;
     match shape {
@@ -83,13 +83,13 @@ fn cut(shape: Shape, targets: &[usize], random: &mut Prng) -> Vec<Link> {
         }
         Shape::Bridge => {
             let order = shuffled(random);
-            // Two on either side, one in the middle.
+            // Two stores on each side, and one in the middle.
             between_stores(&order, |a, b| a != 2 && b != 2 && (a < 2) != (b < 2))
         }
     }
 }
 
-/// Both directions between the targets and everybody else.
+/// Returns the links between the targets and all other processes, in both directions.
 fn isolate(targets: &[usize]) -> Vec<Link> {
     let all = || 0..PLACEMENTS + STORES;
     both_ways(
@@ -100,7 +100,7 @@ fn isolate(targets: &[usize]) -> Vec<Link> {
     )
 }
 
-/// Links between stores whose positions in an order are to be cut from each other.
+/// Returns the links between stores whose positions in `order` satisfy `is_cut`.
 fn between_stores(order: &[usize], is_cut: impl Fn(usize, usize) -> bool) -> Vec<Link> {
     let at = |position: usize| PLACEMENTS + order[position];
     let pairs = (0..STORES).flat_map(|a| (0..STORES).map(move |b| (a, b)));

@@ -1,5 +1,5 @@
-//! The power fails: nothing more reaches the disk, the process dies, and comes back to what there
-//! is.
+//! Simulates power loss: blocks all writes to a disk, kills its process, and restarts the process
+//! on the data that was persisted.
 
 use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
 
@@ -35,7 +35,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
             .start(Fleet::node(place))
             .map_err(failed)?;
     }
-    // What comes back has something to lose the next time.
+    // Let the restarted processes write data that the next power cut could lose.
     scene.hold(3_000, 5_000).await;
     Ok(())
 }

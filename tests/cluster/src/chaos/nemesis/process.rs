@@ -1,4 +1,4 @@
-//! Processes are killed and stopped.
+//! Kills and pauses processes.
 
 use crate::Node;
 

@@ -1,5 +1,5 @@
-//! The quota of a store's data is used up, on btrfs, which needs space for overwriting, too, and
-//! whose free space says nothing of quotas (D8).
+//! Exhausts the quota of a store's data on btrfs (D8). That file system needs space even for
+//! overwrites, and its reported free space ignores quotas.
 
 use crate::chaos::fleet::{PLACEMENTS, STORES};
 

@@ -1,4 +1,5 @@
-//! The disk of a leader hangs or crawls (A2). The simulator asserts the times, and this reports them.
+//! Makes a leader's disk hang or slow down (A2). This nemesis only reports the recovery times; the
+//! simulator asserts their limits.
 
 use std::time::Duration;
 
@@ -10,16 +11,16 @@ use super::injection::Injection;
 use crate::chaos::load::{PARTS, client_of, probe_key};
 use crate::health::{leading_member, store_of};
 
-/// The run fails if the cluster is not past the disk after this time.
+/// The run fails if the cluster has not routed around the faulty disk within this time.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A crawling disk takes this long for an fsync, and a write that avoids it takes less.
+/// Duration of an fsync on a slow disk. A write that avoids the disk takes less time.
 const CRAWL: Duration = Duration::from_millis(400);
 
-/// The name of the longest time until writes succeeded again, in milliseconds.
+/// Report key for the longest time until writes succeeded again, in milliseconds.
 pub(super) const HUNG_FIGURE: &str = "writes_resumed_after_ms_max";
 
-/// The name of the longest time until writes were quick again, in milliseconds.
+/// Report key for the longest time until write latency was normal again, in milliseconds.
 pub(super) const CRAWLING_FIGURE: &str = "latency_normal_after_ms_max";
 
 pub(super) async fn hang(scene: &mut Scene<'_>) -> Result<(), String> {
@@ -41,7 +42,8 @@ async fn strike(
     let (fleet, is_member) = (&*scene.fleet, scene.random.chance(4));
     let victim = match is_member {
         true => leading_member(&fleet.cluster, &before),
-        // A store that leads only idle regions delays no write, and has no reason to give way soon.
+        // Pick the leader of an active region. A store that leads only idle regions delays no
+        // write, and has no reason to transfer leadership soon.
         false => {
             let key = probe_key(scene.random.below(PARTS));
             let starts_before = |it: &&RegionStatus| {

@@ -1,5 +1,5 @@
-//! An fsync of a store fails (D4): it must end with exit code 74 and leave a marker, and after its
-//! next start all replicas it had must be replaced (D6).
+//! Makes a store's fsync fail (D4). The store must exit with code 74 and leave a marker file. After
+//! it restarts, all of its replicas must be replaced (D6).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::chaos::fleet::{Fleet, STORES};
 use super::Scene;
 use super::injection::Injection;
 
-/// A store that writes comes to its next fsyncs long before.
+/// Timeout for the store to exit. A store that takes writes reaches the failing fsync much sooner.
 const END_LIMIT: Duration = Duration::from_secs(40);
-/// How long it may take to replace all replicas of a store.
+/// Timeout for replacing all replicas of a store.
 const REPLACE_LIMIT: Duration = Duration::from_secs(120);
-/// How often the state of things is looked at.
+/// Interval between polls of the cluster's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// The exit code of a failed fsync.
+/// The exit code after a failed fsync.
 const FAILED_SYNC: i32 = 74;
-/// What the store leaves in its data directory.
+/// The marker file that the store leaves in its data directory.
 const MARKER: &str = "FSYNC-FAILED";
 
 pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
@@ -63,7 +63,7 @@ async fn ended(fleet: &mut Fleet, node: Node) -> Result<Option<i32>, String> {
     }
 }
 
-/// Ids of all peers on a store.
+/// Returns the ids of all peers on a store.
 fn peers_on(fleet: &Fleet, whole: &OverviewResponse, node: Node) -> BTreeSet<u64> {
     let Node::Store(number) = node else {
         return BTreeSet::new();
@@ -83,8 +83,9 @@ fn peers_on(fleet: &Fleet, whole: &OverviewResponse, node: Node) -> BTreeSet<u64
         .collect()
 }
 
-/// Waits until no region counts any of these peers as its own, and no peer on their store is behind. A region that
-/// was split meanwhile has another damaged peer there, and would lose its majority by the next strike.
+/// Waits until none of the `damaged` peers belongs to a region and no peer on their store is
+/// behind. A split in the meantime creates another damaged peer on that store, and the next strike
+/// would cost its region the quorum.
 async fn replaced(fleet: &Fleet, node: Node, damaged: &BTreeSet<u64>) -> Result<(), String> {
     let mut look = interval(LOOK_INTERVAL);
     let deadline = Instant::now() + REPLACE_LIMIT;
@@ -107,7 +108,7 @@ async fn replaced(fleet: &Fleet, node: Node, damaged: &BTreeSet<u64>) -> Result<
     ))
 }
 
-/// All peers of all regions, each with its store.
+/// Returns the peer id and store id of every peer of every region.
 fn peers(whole: &OverviewResponse) -> impl Iterator<Item = (u64, u64)> {
     let regions = whole
         .regions
