@@ -1,9 +1,9 @@
-//! The bug bank: plants one mutant after the other and sees how soon the simulator finds it.
+//! The bug bank: enables one mutant at a time and measures how soon the simulator detects it.
 //!
-//! Each mutant lives in a process of its own, so that whatever it does is contained: a child runs
-//! seed after seed and says so; a seed that does not end, or ends the child, counts as found.
-//! Before the first mutant the same seeds are run without any: they must be clean, or a mutant would
-//! take the credit for somebody else's mistake.
+//! Each mutant runs in its own child process, which contains any damage. The child runs seeds in
+//! order and reports each result. A seed that hangs or crashes the child counts as a detection. The
+//! same seeds first run without a mutant and must pass, so that an unrelated bug is not mistaken
+//! for a detection.
 
 mod child;
 mod hunt;

@@ -1,4 +1,4 @@
-//! The subcommands. Each module has its flags in `Args` and runs from `main`.
+//! The subcommands. Each module defines its flags in `Args` and its entry point in `main`.
 
 mod backups;
 #[cfg(feature = "mutants")]

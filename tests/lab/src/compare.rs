@@ -1,4 +1,4 @@
-//! TinyKV beside others on this machine, with the same work and the same settings.
+//! Compares TinyKV with other systems on one host, using the same workloads and settings.
 
 pub(crate) mod cluster;
 pub(crate) mod embedded;

@@ -1,5 +1,5 @@
-//! Instructions that fixed works take, counted by callgrind (valgrind). Unlike times they are the same on a
-//! busy machine, so a guard can hold them against figures that were stored.
+//! Counts the instructions of fixed workloads with callgrind (valgrind). Unlike timings, the counts
+//! are stable on a busy machine, so they can be compared with a stored baseline.
 
 mod works;
 
@@ -9,34 +9,35 @@ use std::process::Command;
 
 pub(crate) use works::WORKS;
 
-/// What stands in for callgrind where it is missing.
+/// The reason why instructions could not be counted.
 #[derive(Debug)]
 pub(crate) enum Uncounted {
-    /// There is no valgrind.
+    /// valgrind cannot be run.
     NoValgrind,
-    /// It did not tell.
+    /// valgrind failed or reported no count. Holds its standard error.
     Failed(String),
 }
 
-/// One kind of operation.
+/// A workload of one kind of operation.
 #[derive(Clone, Copy)]
 pub(crate) struct Work {
-    /// Its name in the file of stored figures.
+    /// The workload's name in the baseline file.
     pub name: &'static str,
-    /// How many operations are counted.
+    /// Number of operations to count.
     pub operations: u32,
-    /// Prepares and does them; what is to count goes through [`counted`].
+    /// Sets up and performs the operations. It wraps the measured part in [`counted`].
     run: fn(u32),
 }
 
 impl Work {
-    /// Does it in this process.
+    /// Runs the workload in this process.
     pub(crate) fn run(&self) {
         (self.run)(self.operations);
     }
 }
 
-/// Callgrind counts what happens in here, on this thread. Its name is the one that [`count`] asks for.
+/// Marks the code that callgrind counts, on the calling thread. [`count`] selects this function by
+/// name.
 #[inline(never)]
 fn counted(work: impl FnOnce()) {
     work();
@@ -45,7 +46,7 @@ fn counted(work: impl FnOnce()) {
 /// Runs `program instructions WORK` in callgrind and returns the instructions of one operation.
 ///
 /// # Errors
-/// There is no valgrind, or it did not tell.
+/// valgrind cannot be run, or it reported no count.
 pub(crate) fn count(program: &Path, work: &Work) -> Result<u64, Uncounted> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
@@ -70,5 +71,5 @@ pub(crate) fn count(program: &Path, work: &Work) -> Result<u64, Uncounted> {
     }
 }
 
-/// Figures by the names of their works.
+/// Instruction counts by workload name.
 pub(crate) type Stored = BTreeMap<String, u64>;

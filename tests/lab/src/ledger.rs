@@ -1,4 +1,5 @@
-//! `tests/ledger.jsonl`: figures appended by the run that made them, never typed.
+//! Appends results to `tests/ledger.jsonl`. Only the run that measured a result writes it; the file
+//! is never edited by hand.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -10,7 +11,8 @@ use serde::Serialize;
 #[derive(Serialize)]
 struct Line<'a, T> {
     kind: &'a str,
-    /// The commit this program is built from; with `+` if the tree it runs in is changed.
+    /// The commit that this program was built from, with `+` appended if the working tree has
+    /// changes.
     commit: String,
     /// The arguments of the run.
     command: String,
@@ -43,8 +45,8 @@ pub fn append<T: Serialize>(path: &Path, kind: &str, figures: &T) -> io::Result<
         .write_all(text.as_bytes())
 }
 
-/// Appends a line to the ledger that the environment names (`TINYKV_LEDGER`, an absolute path), if it
-/// names one: for tests whose long form makes figures.
+/// Appends a line to the ledger at the absolute path in `TINYKV_LEDGER`, if that is set. Tests use
+/// this to record the results of their long variants.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -55,8 +57,9 @@ pub fn append_if_asked<T: Serialize>(kind: &str, figures: &T) -> io::Result<()> 
     }
 }
 
-/// What this is built from. A test that takes this file in by its path does not know, but was built
-/// just now, from what is checked out; a program may be older.
+/// Returns the commit that this code was built from. A program may be older than the checkout, so
+/// it uses `BUILT_FROM`. A test that includes this file by path has no such value, but was just
+/// built, so it uses `HEAD`.
 fn commit() -> String {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// For the ledger: this program may be older than the checkout in which it runs.
+/// The commit recorded in the ledger. This program may be older than the checkout in which it runs.
 const BUILT_FROM: Option<&str> = Some(tinykv_process::settings::COMMIT);
 
 fn main() -> ExitCode {

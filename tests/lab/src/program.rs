@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use crate::ledger;
 
-/// Returns the `tinykv-ctl` beside this program. It plays every role of a cluster.
+/// Returns the path of the `tinykv-ctl` next to this program, which runs every role of a cluster.
 ///
 /// # Errors
-/// It is not built.
+/// `tinykv-ctl` has not been built.
 pub(crate) fn ctl() -> Result<PathBuf, String> {
     let lab = std::env::current_exe().map_err(|error| error.to_string())?;
     let ctl = lab.with_file_name("tinykv-ctl");
@@ -23,7 +23,7 @@ pub(crate) fn ctl() -> Result<PathBuf, String> {
     }
 }
 
-/// Runs the work of a program to its end, and tells of its failure.
+/// Runs a subcommand's future to completion, prints any error, and returns the exit code.
 pub(crate) fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -34,7 +34,7 @@ pub(crate) fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
     })
 }
 
-/// The exit code of work that has ended. Its failure is told.
+/// Converts a result to an exit code, and prints the error if there is one.
 pub(crate) fn ended(result: Result<(), String>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -45,7 +45,7 @@ pub(crate) fn ended(result: Result<(), String>) -> ExitCode {
     }
 }
 
-/// Prints the figures of a run, and appends them to the ledger if one is named.
+/// Prints the results of a run, and appends them to `ledger` if it is given.
 ///
 /// # Errors
 /// The ledger cannot be written.

@@ -1,5 +1,5 @@
-//! Long runs of the standalone store on a real disk. Each prints its figures and appends them to
-//! the ledger that `TINYKV_LEDGER` names; it fails when a figure is worse than promised.
+//! Long runs of the standalone store on a real disk. Each run prints its results and appends them
+//! to the ledger in `TINYKV_LEDGER`. It fails if a result misses its target.
 
 mod latency;
 mod reopen;
@@ -18,7 +18,7 @@ use crate::{ledger, program};
 /// Runs the embedded engine for a long time on a real disk.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// The data goes below this directory, and is removed afterwards
+    /// Directory for the temporary data, which is removed afterwards
     #[arg(long, default_value = ".", global = true)]
     dir: PathBuf,
     #[command(subcommand)]
@@ -29,21 +29,21 @@ pub(crate) struct Args {
 enum Run {
     /// Write from several threads and measure latencies
     Steady(steady::Args),
-    /// Measure how long opening takes after kill -9
+    /// Measure the time to reopen the engine after kill -9
     Reopen(reopen::Args),
     /// Measure memory and amplification with many keys
     Volume(volume::Args),
-    /// The process that `reopen` kills
+    /// Run as the child process that `reopen` kills
     #[command(hide = true)]
     Fill(reopen::Args),
 }
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// What a run found.
+/// The results of a run.
 struct Findings {
     figures: Value,
-    /// Promises that were not kept, as sentences.
+    /// Descriptions of the targets that were missed.
     broken: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What the process of a mutant does: seeds, until one fails.
+//! The child process of one mutant, which runs seeds until one fails.
 
 use std::io::{self, Write};
 
@@ -6,17 +6,17 @@ use tinykv_mutants::{Mutant, plant};
 
 use tinykv_sim::{self as sim, Profile};
 
-/// A line from a child.
+/// A line of the child's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Said {
-    /// A seed was clean.
+    /// The seed passed.
     Clean(u64),
-    /// A seed was not, and why.
+    /// The seed failed with the given violation.
     Failed(u64, String),
 }
 
 impl Said {
-    /// Reads a line as [`run`] writes it.
+    /// Parses a line written by [`run`].
     pub(crate) fn parse(line: &str) -> Option<Said> {
         let (word, rest) = line.split_once(' ')?;
         match word {
@@ -30,10 +30,10 @@ impl Said {
     }
 }
 
-/// Runs the seeds from 0 on, until one fails, and says so line by line.
+/// Runs seeds from 0 until one fails, and prints one line per seed.
 ///
 /// # Errors
-/// Nobody listens any more.
+/// The parent has closed the pipe.
 pub(crate) fn run(mutant: Option<Mutant>, seeds: u64) -> io::Result<()> {
     limit_memory();
     if let Some(mutant) = mutant {
@@ -54,14 +54,14 @@ pub(crate) fn run(mutant: Option<Mutant>, seeds: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// A mutant that eats memory dies before the machine does.
+/// Limits the address space, so that a runaway mutant cannot exhaust the host's memory.
 fn limit_memory() {
     const BYTES_MAX: u64 = 4 << 30;
     let limit = libc::rlimit {
         rlim_cur: BYTES_MAX,
         rlim_max: BYTES_MAX,
     };
-    // SAFETY: `limit` is readable; the call changes nothing but this process.
+    // SAFETY: `limit` is readable, and the call affects only this process.
     let code = unsafe { libc::setrlimit(libc::RLIMIT_AS, &limit) };
     assert_eq!(code, 0, "the memory of this process cannot be limited");
 }

@@ -1,4 +1,4 @@
-//! The hunt for one mutant, from outside its process.
+//! Supervises the child process that tests one mutant.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -10,34 +10,34 @@ use tinykv_mutants::Mutant;
 
 use super::child::Said;
 
-/// A seed takes a fraction of a second; one that takes so long hangs.
+/// A seed that runs this long counts as hung. A normal seed takes a fraction of a second.
 const SEED_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How a hunt is done.
+/// The parameters for testing one mutant.
 #[derive(Clone, Debug)]
 pub(crate) struct Hunt {
-    /// What is planted; `None`: nothing.
+    /// The mutant to enable; `None` for the control run.
     pub mutant: Option<Mutant>,
-    /// Seeds to run at most, from 0 on.
+    /// Maximum number of seeds to run, starting from 0.
     pub seeds: u64,
 }
 
-/// What was found.
+/// The failure that detected a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Seeds run, with the one that failed.
+    /// Number of seeds run, including the one that failed.
     pub seeds: u64,
-    /// The check that spoke up, by its id where it has one.
+    /// The check that failed, identified by its id if it has one.
     pub check: String,
-    /// All it said.
+    /// The full failure message.
     pub violation: String,
 }
 
 impl Hunt {
-    /// Runs the child at `program`, this program again; `None`: it survived all seeds.
+    /// Runs `program`, which is this executable, as the child. Returns `None` if all seeds pass.
     ///
     /// # Errors
-    /// One sentence, if there is no telling.
+    /// The child cannot be started, killed or waited for.
     pub(crate) fn run(&self, program: &Path) -> Result<Option<Found>, String> {
         let name = self.mutant.map_or("none".to_owned(), |m| format!("{m:?}"));
         let mut child = Command::new(program)
@@ -95,7 +95,7 @@ fn end(child: &mut Child, is_over: bool) -> std::io::Result<ExitStatus> {
     child.wait()
 }
 
-/// The check that a violation begins with: an id of the contract, or a word.
+/// Extracts the failed check from a violation message: a contract id, or else a short description.
 fn check_of(violation: &str) -> String {
     let mut parts = violation.split(": ");
     let first = parts.next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What the bank prints.
+//! Formats the results of the bug bank.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,23 @@ use tinykv_mutants::Mutant;
 
 use super::hunt::Found;
 
-/// For the ledger.
+/// The summary that is appended to the ledger.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Figures {
-    /// Seeds each mutant was given.
+    /// Maximum number of seeds per mutant.
     pub seeds_max: u64,
-    /// Mutants.
+    /// Number of mutants tested.
     pub mutants: u64,
-    /// Of those, the ones that were found.
+    /// Number of mutants detected.
     pub found: u64,
-    /// Seeds until found and the check that spoke up, by mutant.
+    /// The number of seeds until detection and the check that failed, by mutant.
     pub seeds_until_found: BTreeMap<String, (u64, String)>,
-    /// Those that survived.
+    /// Names of the mutants that were not detected.
     pub survived: Vec<String>,
 }
 
 impl Figures {
-    /// Adds up.
+    /// Summarizes the results.
     pub(crate) fn new(results: &[(Mutant, Option<Found>)], seeds_max: u64) -> Figures {
         let mut figures = Figures {
             seeds_max,
@@ -45,7 +45,7 @@ impl Figures {
     }
 }
 
-/// One row a mutant.
+/// Formats the results as a Markdown table with one row per mutant.
 pub(crate) fn markdown(results: &[(Mutant, Option<Found>)], seeds_max: u64) -> String {
     let mut text = String::from(
         "| mutant | breaks | seeds until found | found by |\n\

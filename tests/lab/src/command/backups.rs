@@ -1,5 +1,5 @@
-//! The cost of a backup to writers, the size of a second one, and the speed of clone and restore.
-//! As the data is there, also what its size costs readers.
+//! Measures the effect of a backup on writers, the size of an incremental backup, and the speed of
+//! clone and restore. Also measures how the data size affects read throughput.
 
 use std::error::Error;
 use std::ops::Range;
@@ -22,16 +22,17 @@ use crate::program;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// How long writers are measured with a backup, or without one: long enough for a busy store to write a file.
+/// Duration of one write measurement, with or without a backup. It is long enough for a busy store
+/// to write a backup file.
 const TURN: Duration = Duration::from_secs(60);
 
-/// For warming up, and for reads.
+/// Duration of the warm-up and of a read measurement.
 const BRIEF: Duration = Duration::from_secs(5);
 
-/// Measures backups of three stores. Needs three times the data as free space in TMPDIR.
+/// Measures backups of three stores. Needs free space in TMPDIR of three times the data size.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// MiB of values, which have 1 KiB each and compress to half
+    /// Total size of the values, in MiB; each is 1 KiB and compresses to half
     #[arg(long, default_value_t = 10_240)]
     mib: u64,
 }
@@ -119,7 +120,7 @@ async fn run(mib: u64) -> Outcome<()> {
 
 async fn start(stores: usize) -> Outcome<Cluster> {
     let planned = Cluster::new(&program::ctl()?, 1, stores)?;
-    // Splits by load would change the writers' rate by themselves.
+    // Disable load-based splits, which would change the write rate on their own.
     let planned = planned.with_store_arguments(&[
         "--memory",
         "2GiB",
@@ -156,7 +157,7 @@ async fn fill(client: &RawClient, mib: Range<u64>) {
     calls.join_all().await;
 }
 
-/// Waits until compactions and splits are over.
+/// Waits until CPU usage is low, which indicates that compactions and splits have finished.
 async fn await_rest(cluster: &Cluster) -> Outcome<()> {
     let ids: Vec<u32> = cluster
         .nodes()
@@ -177,8 +178,9 @@ async fn await_rest(cluster: &Cluster) -> Outcome<()> {
     }
 }
 
-/// The rate of puts beside a backup, by that without one. The speed of a machine drifts by more than a backup costs,
-/// so the two take turns: each backup is given up at the end of its turn.
+/// Returns the ratio of put throughput during a backup to that without one. The two measurements
+/// alternate, because a machine's speed drifts by more than a backup costs. Each backup is
+/// cancelled at the end of its measurement.
 async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
     let put = |client: RawClient, random: u64| async move {
         client
@@ -217,7 +219,8 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
     Ok(rates[1].iter().sum::<f64>() / rates[0].iter().sum::<f64>())
 }
 
-/// Successful calls a second of 64 callers. Each call gets a random number.
+/// Returns the successful calls per second of 64 concurrent callers. Each call receives a random
+/// number.
 async fn rate<F: Future<Output = bool> + Send>(
     client: &RawClient,
     time: Duration,
@@ -237,7 +240,7 @@ async fn rate<F: Future<Output = bool> + Send>(
     callers.join_all().await.iter().sum::<f64>() / time.as_secs_f64()
 }
 
-/// The tables of the clone that have a second name, and the others.
+/// Returns the sizes, in MiB, of the clone's hard-linked tables and of its unshared tables.
 fn table_mib(cluster: &Cluster) -> Outcome<(u64, u64)> {
     let mut bytes = [0, 0];
     for node in cluster.nodes() {

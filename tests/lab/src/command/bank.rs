@@ -1,5 +1,5 @@
-//! The bug bank: `bank` plants every mutant in turn and prints after how many seeds which check of
-//! the simulator found it. It ends with 0 when all were found.
+//! The bug bank: `bank` enables each mutant in turn, and prints which check detected it and after
+//! how many seeds. Exits with 0 if all mutants were detected.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,31 +11,31 @@ use tinykv_mutants::Mutant;
 use crate::bank::{self, Figures, Found, Hunt};
 use crate::ledger;
 
-/// Plants mistakes in the production code, one at a time, for the simulator to find.
+/// Injects bugs into the production code, one at a time, to verify that the simulator detects them.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Only these mutants
+    /// Test only these mutants
     #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
     only: Vec<Mutant>,
-    /// These mutants may survive without failing the run
+    /// Allow these mutants to go undetected without failing the run
     #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
     may_survive: Vec<Mutant>,
-    /// Seeds that each gets at most, from 0 on
+    /// Maximum number of seeds per mutant, starting from 0
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
-    /// Mutants at a time
+    /// Number of mutants to test in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
     /// Print the names of all mutants
     #[arg(long)]
     list: bool,
-    /// Do not run the seeds without a mutant first
+    /// Skip the initial control run without a mutant
     #[arg(long)]
     no_control: bool,
-    /// Be the process of one mutant, or of none
+    /// Run as the child process for this mutant, or for `none`
     #[arg(long, hide = true)]
     child: Option<String>,
 }
@@ -101,7 +101,7 @@ fn run(args: &Args) -> Result<(), String> {
     }
 }
 
-/// Hunts for them in parallel; the results are in the order of the mutants.
+/// Tests the selected mutants in parallel and returns the results in mutant order.
 fn hunt_all(args: &Args) -> Result<Vec<(Mutant, Option<Found>)>, String> {
     let program = program()?;
     let is_wanted = |mutant: &&Mutant| args.only.is_empty() || args.only.contains(mutant);

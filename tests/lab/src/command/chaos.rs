@@ -1,4 +1,4 @@
-//! Real processes under one nemesis after the other, with figures.
+//! Runs chaos tests on real processes, one nemesis at a time, and reports the results.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,31 +11,31 @@ use tinykv_cluster::skip;
 
 use crate::{ledger, program};
 
-/// Strikes a cluster of three placement members and five stores, in network namespaces of their
-/// own, while clients work, and checks what the clients saw. Needs root.
+/// Injects faults into three placement members and five stores under load, and checks the clients'
+/// history. Each process runs in its own network namespace. Needs root.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// What strikes: a name, several, or `all`
+    /// Faults to inject: comma-separated nemesis names, or `all`
     #[arg(long, value_delimiter = ',', value_parser = which, required = true)]
     nemesis: Vec<Vec<Nemesis>>,
-    /// How long it strikes, in all
+    /// Total duration of fault injection, divided among the nemeses
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Everything that is drawn is drawn from this number
+    /// Seed for all random choices
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
-    /// Keep histories and logs here
+    /// Keep histories and logs in this directory
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
 
-/// After the last strike every region must take a write within this time.
+/// Every region must accept a write within this time after the last fault.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
 
-/// A nemesis that the machine does not allow.
+/// The ledger entry for a nemesis that the host cannot support.
 #[derive(Serialize)]
 struct Skipped {
     nemesis: String,

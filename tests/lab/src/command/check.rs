@@ -1,7 +1,8 @@
-//! Checks recorded histories: `check FILE…`, one operation a line as `checker` describes them.
+//! `check FILE…` checks recorded histories, which hold one operation per line in the format of
+//! `checker`.
 //!
-//! It prints a line for each file and ends with 0 if all are linearizable, with 1 if one is not or
-//! could not be decided, with 2 if one cannot be read.
+//! It prints one line per file. The exit code is 0 if all histories are linearizable, 1 if one is
+//! not or cannot be decided, and 2 if a file cannot be read.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,10 +10,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use tinykv_checker::{self as checker, Checked};
 
-/// Is there an order of the operations that explains what every client saw?
+/// Checks recorded histories for linearizability.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Histories, JSON lines
+    /// History files, in JSON Lines format
     #[arg(required = true)]
     files: Vec<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! Three stores beside three members of etcd (Debian's package etcd-server), and Redis (redis-server).
+//! Compares three stores with three etcd members (Debian package `etcd-server`) and with Redis
+//! (`redis-server`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,37 +10,38 @@ use clap::Parser;
 use crate::compare::cluster::{Compared, Figures, Ratio, Settings, compare};
 use crate::{ledger, program};
 
-/// Gives the same work to each system in turn and prints calls a second, latencies and memory.
+/// Runs the same workloads on each system in turn, and prints throughput, latency and memory usage.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// The program of etcd
+    /// The etcd executable
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     etcd: PathBuf,
-    /// Connections to etcd's leader that callers share; etcd is no faster with 1 or 64, or through all members
+    /// Number of shared connections to etcd's leader; etcd is no faster with 1 or 64, or through
+    /// all members
     #[arg(long, value_name = "N", default_value_t = 8)]
     etcd_connections: usize,
-    /// The program of Redis
+    /// The Redis executable
     #[arg(long, value_name = "FILE", default_value = "redis-server")]
     redis: PathBuf,
-    /// Keys that are there before
+    /// Number of keys to preload
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// Seconds of each work that are measured
+    /// Measured duration of each workload, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     duration: u64,
-    /// Seconds before, which are not
+    /// Unmeasured warm-up before each workload, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     warm_up: u64,
-    /// Rounds; medians are told
+    /// Number of rounds; the medians are reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Where the data lies for a while, all on one disk
+    /// Directory for the temporary data of all systems
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// Print JSON instead of tables
     #[arg(long)]
     json: bool,
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! The embedded engine beside RocksDB (`db_bench`, Debian's package rocksdb-tools) and Fjall.
+//! Compares the embedded engine with RocksDB (`db_bench`, Debian package `rocksdb-tools`) and
+//! Fjall.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,25 +9,26 @@ use clap::Parser;
 use crate::compare::engine::{Compared, Size, compare};
 use crate::ledger;
 
-/// Does the works of RocksDB's benchmark with each store in turn and prints operations a second.
+/// Runs the workloads of RocksDB's benchmark on each engine in turn, and prints operations per
+/// second.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Keys
+    /// Number of keys
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
-    /// Bytes of a value
+    /// Size of a value, in bytes
     #[arg(long, default_value_t = 100)]
     value_size: usize,
-    /// Rounds; medians are told
+    /// Number of rounds; the medians are reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Where the stores lie for a while, all on one disk
+    /// Directory for the temporary data of all engines
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
 }

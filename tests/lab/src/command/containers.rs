@@ -1,4 +1,4 @@
-//! Stores in containers with little memory, while clients bring more than fits.
+//! Runs stores in memory-limited containers while clients write more data than fits in memory.
 
 use std::process::ExitCode;
 
@@ -7,17 +7,17 @@ use tinykv_cluster::scenario::{ContainerReport, container};
 
 use crate::program;
 
-/// Puts three stores into control groups with little memory, and writes and scans large values beside small
-/// ones. No store may be killed. Needs root.
+/// Runs three stores in memory-limited control groups, with a mix of small writes and large writes
+/// and scans. Fails if a store is killed. Needs root.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Memory of each store, in MiB
+    /// Memory limit of each store, in MiB
     #[arg(long, default_value_t = 128)]
     memory: u64,
-    /// Small records to write
+    /// Number of small records to write
     #[arg(long, default_value_t = 4_000)]
     records: u64,
-    /// Clients that write them
+    /// Number of concurrent writers of small records
     #[arg(long, default_value_t = 16)]
     writers: usize,
 }

@@ -1,4 +1,4 @@
-//! Stores with few file descriptors, and more clients than fit, with figures.
+//! Measures stores that have more clients than file descriptors.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use tinykv_cluster::scenario::{Descriptors, descriptors};
 
 use crate::program;
 
-/// Takes every connection of three stores that may open 256 files each, while others write; then the
-/// same with no descriptor left at all.
+/// Exhausts the connections of three stores limited to 256 open files each, while other clients
+/// write. Then repeats the test with no free descriptor at all.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Records to write each time
+    /// Number of records to write in each test
     #[arg(long, default_value_t = 100_000)]
     records: u64,
     /// Concurrent writers
     #[arg(long, default_value_t = 64)]
     writers: usize,
-    /// The longest time that the clients stay, in seconds
+    /// Maximum time that the idle clients stay connected, in seconds
     #[arg(long, default_value_t = 60)]
     hold: u64,
 }

@@ -1,5 +1,5 @@
-//! A store fills its disk, its data is deleted, and it takes writes again: on ext4, on btrfs with a
-//! quota, of which the free space says nothing, and on tmpfs.
+//! Verifies that a store with a full disk accepts writes again after its data is deleted. Covers
+//! ext4, tmpfs, and btrfs with a quota, which the reported free space ignores.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -16,19 +16,19 @@ use tokio::time::Instant;
 
 use crate::program;
 
-/// Fills small file systems by a store's own data and deletes all of it. Needs root and, for each kind,
-/// its `mkfs`; what is missing is skipped with a word.
+/// Fills small file systems with a store's data, deletes it, and checks that writes resume. Needs
+/// root and each file system's `mkfs`; unsupported file systems are reported as skipped.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
     /// File systems to fill; all by default
     kinds: Vec<Kind>,
-    /// Size of each, in MiB
+    /// Size of each file system, in MiB
     #[arg(long, default_value_t = 600)]
     size: u64,
-    /// How soon writes must work after everything was deleted, in seconds
+    /// Time within which writes must resume after the deletion, in seconds
     #[arg(long, default_value_t = 30)]
     limit: u64,
-    /// How often each is filled and emptied
+    /// Number of times to fill and empty each file system
     #[arg(long, default_value_t = 2)]
     rounds: u32,
 }
@@ -41,11 +41,11 @@ enum Kind {
 }
 
 const VALUE_BYTES: usize = 256 << 10;
-/// Values written at once.
+/// Number of concurrent writes.
 const WRITERS: usize = 8;
-/// A refused write may take so long to be.
+/// Timeout of one call, which bounds the time until a write is rejected.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Values read while the disk is full.
+/// Number of values read while the disk is full.
 const READS: u64 = 50;
 
 pub(crate) fn main(mut args: Args) -> ExitCode {
@@ -163,7 +163,7 @@ async fn round_of(client: &RawClient, seed: u64, limit: Duration) -> Result<Repo
     })
 }
 
-/// Runs all of them at once.
+/// Runs the futures concurrently and returns their outputs in order.
 async fn join<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
     let mut futures: Vec<_> = futures.into_iter().map(Box::pin).collect();
     let mut done: Vec<Option<T>> = futures.iter().map(|_| None).collect();
@@ -188,20 +188,21 @@ fn key(number: u64) -> String {
     format!("key{number:08}")
 }
 
-/// Bytes that do not compress.
+/// Returns an incompressible value.
 fn value(seed: u64, number: u64) -> Bytes {
     let mut value = vec![0; VALUE_BYTES];
     Prng::new(seed << 32 | number).fill(&mut value);
     value.into()
 }
 
-/// A file system of its own; unmounted when dropped.
+/// A temporary file system, unmounted on drop.
 struct Mounted {
     dir: PathBuf,
 }
 
 impl Mounted {
-    /// Makes one of so many MiB. The error says what this machine lacks.
+    /// Creates and mounts a file system of `size` MiB. The error describes the step that failed on
+    /// this host.
     fn new(kind: Kind, base: &Path, size: u64) -> Result<Mounted, String> {
         let (dir, image) = (base.join("disk"), base.join("image"));
         std::fs::create_dir(&dir).map_err(|error| error.to_string())?;
@@ -221,7 +222,8 @@ impl Mounted {
                 command("mount", &["-o", "loop", &image_name, &at])?;
             }
             Kind::Btrfs => {
-                // Much larger than the quota: its free space says nothing.
+                // The image is much larger than the quota, so its free space does not reflect the
+                // limit.
                 make_image(size * 8)?;
                 command("mkfs.btrfs", &["-q", &image_name])?;
                 command("mount", &["-o", "loop", &image_name, &at])?;

@@ -1,4 +1,5 @@
-//! The guard of speed: instructions of small works beside the figures in `tests/instructions.json`.
+//! A performance regression check: compares the instruction counts of small workloads with the
+//! baseline in `tests/instructions.json`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,19 +8,20 @@ use clap::Parser;
 
 use crate::instructions::{Stored, Uncounted, WORKS, count};
 
-/// More instructions than these are an error: so many hundredths above the stored figure.
+/// Maximum allowed increase over the baseline, in percent.
 const SLACK_PERCENT: u64 = 10;
 
-/// Counts the instructions of puts, gets, Raft steps and messages, and fails if they have become more.
+/// Counts the instructions of puts, gets, Raft steps and message coding, and fails if a count
+/// exceeds its baseline by more than 10%.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// The stored figures
+    /// File with the baseline counts
     #[arg(long, value_name = "FILE", default_value = "tests/instructions.json")]
     figures: PathBuf,
-    /// Store the figures of this build instead of comparing them
+    /// Save this build's counts as the baseline instead of comparing them
     #[arg(long)]
     renew: bool,
-    /// Do this work, for whoever counts
+    /// Run only this workload; used internally under callgrind
     #[arg(hide = true)]
     work: Option<String>,
 }

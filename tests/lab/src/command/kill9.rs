@@ -1,4 +1,4 @@
-//! `kill -9` against clusters of real processes on this machine, with figures.
+//! Runs `kill -9` scenarios against local clusters of real processes, and reports the results.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,10 +10,10 @@ use tinykv_cluster::scenario;
 
 use crate::program;
 
-/// Kills real processes under load and checks that nothing acknowledged is lost.
+/// Kills real processes under load and checks that no acknowledged write is lost.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE", global = true)]
     ledger: Option<PathBuf>,
     /// Concurrent writers
@@ -25,62 +25,63 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Scenario {
-    /// Write records while stores are killed and started again in turn
+    /// Write records while stores are killed and restarted in turn
     Rolling {
         /// Records to write
         #[arg(long, default_value_t = 100_000)]
         records: u64,
-        /// Kills, each in the middle of its part of the records
+        /// Number of kills, each in the middle of an equal share of the records
         #[arg(long, default_value_t = 30)]
         kills: u64,
     },
-    /// Kill the busiest leader store and time every region until it writes again
+    /// Kill the store that leads the most regions, and measure when each region accepts writes
+    /// again
     Failover {
-        /// Kills
+        /// Number of kills
         #[arg(long, default_value_t = 20)]
         rounds: u64,
     },
-    /// Kill all processes in the same moment
+    /// Kill all processes at once
     Power {
-        /// Times
+        /// Number of times to kill them
         #[arg(long, default_value_t = 20)]
         rounds: u64,
     },
-    /// Import this machine's Debian package index while stores die and regions split and move;
-    /// export it and compare
+    /// Import the host's Debian package index while stores are killed and regions split and move,
+    /// then export and compare it
     Packages {
-        /// At most so many records
+        /// Maximum number of records to import
         #[arg(long)]
         records: Option<usize>,
     },
-    /// Split regions, move them and hand them over under load of which no call may fail
+    /// Split regions, move peers and transfer leadership under load; no call may fail
     Moves {
-        /// Seconds
+        /// Duration of the run, in seconds
         #[arg(long, default_value_t = 120)]
         seconds: u64,
     },
-    /// Replace an older release by this one, process by process, back, and again, under load of
-    /// which no call may fail
+    /// Perform a rolling upgrade from an older release, a downgrade, and another upgrade under
+    /// load; no call may fail
     Upgrade {
         /// The `tinykv-ctl` of the older release
         #[arg(long, value_name = "FILE")]
         old: PathBuf,
-        /// Placement members
+        /// Number of placement members
         #[arg(long, default_value_t = 3)]
         members: usize,
     },
-    /// Kill the leader of three placement members again and again
+    /// Repeatedly kill the leader of three placement members
     Placement {
-        /// Seconds
+        /// Duration of the run, in seconds
         #[arg(long, default_value_t = 120)]
         seconds: u64,
-        /// Seconds from kill to kill
+        /// Interval between kills, in seconds
         #[arg(long, default_value_t = 10)]
         every: u64,
     },
 }
 
-/// After a leader of placement was killed, regions are split again within this time.
+/// Splits must work again within this time after the placement leader is killed.
 const SPLIT_LIMIT: Duration = Duration::from_secs(3);
 
 pub(crate) fn main(args: Args) -> ExitCode {

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 use crate::program;
 
-/// The life of the dead client's locks. Raw locks live for two seconds.
+/// The TTL of the dead client's locks. Raw locks expire after two seconds.
 const LIFE: Duration = Duration::from_secs(3);
 
-/// The longest wait that passes.
+/// The longest acceptable wait.
 const WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// The deadline of a call, well above [`WAIT_MAX`].

@@ -1,4 +1,4 @@
-//! Clients of Redis's protocol against clusters of real processes on this machine, with figures.
+//! Runs Redis protocol scenarios against local clusters of real processes, and reports the results.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,10 +9,10 @@ use tinykv_cluster::scenario;
 
 use crate::program;
 
-/// Measures what clients of Redis's protocol cost, and checks what they see.
+/// Measures the cost of Redis protocol clients, and checks the replies that they receive.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE", global = true)]
     ledger: Option<PathBuf>,
     #[command(subcommand)]
@@ -21,27 +21,27 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Scenario {
-    /// Open connections to one store, nearly all of them silent, and measure its memory
+    /// Open many mostly idle connections to one store, and measure its memory usage
     Connections {
-        /// How many
+        /// Number of connections
         #[arg(long, default_value_t = 10_000)]
         count: usize,
     },
-    /// Measure reads and writes without and beside clients that do not read their answers
+    /// Measure reads and writes with and without clients that do not read their replies
     SlowReaders {
-        /// Clients that ask for 200 MiB each and do not read
+        /// Number of clients that each request 200 MiB and do not read it
         #[arg(long, default_value_t = 20)]
         clients: usize,
-        /// Times that both are measured
+        /// Number of pairs of measurements
         #[arg(long, default_value_t = 5)]
         rounds: usize,
-        /// Seconds of each measurement
+        /// Duration of each measurement, in seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
     },
-    /// Check histories of MULTI, EXEC and WATCH while stores are killed and regions are cut
+    /// Check histories of MULTI, EXEC and WATCH while stores are killed and regions are split
     Transactions {
-        /// After so many seconds no new history begins
+        /// Time after which no new history is started, in seconds
         #[arg(long, default_value_t = 300)]
         seconds: u64,
     },

@@ -1,4 +1,4 @@
-//! Regions that look after themselves, in clusters of real processes on this machine, with figures.
+//! Measures automatic region management in local clusters of real processes.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,10 +8,10 @@ use tinykv_cluster::scenario;
 
 use crate::program;
 
-/// Lets regions grow, move and sleep, and measures what clients notice.
+/// Measures how region growth, moves and hibernation affect clients.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE", global = true)]
     ledger: Option<PathBuf>,
     #[command(subcommand)]
@@ -20,30 +20,31 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Scenario {
-    /// Load records into one region of three stores, and wait until what came of it is even
+    /// Load records into one region on three stores, and wait until the resulting regions are
+    /// balanced
     Growth {
         /// Records to write
         #[arg(long, default_value_t = 10_000_000)]
         records: u64,
-        /// Records in a batch
+        /// Records per batch
         #[arg(long, default_value_t = 200)]
         batch: u64,
         /// Concurrent writers
         #[arg(long, default_value_t = 16)]
         writers: usize,
     },
-    /// Under load a fourth store joins and one of the old is drained
+    /// Add a fourth store and drain one of the original three, under load
     Drain {
-        /// Records that lie in the stores
+        /// Records to preload
         #[arg(long, default_value_t = 1_000_000)]
         records: u64,
         /// Concurrent workers, each writing and reading in turn
         #[arg(long, default_value_t = 8)]
         workers: usize,
     },
-    /// Measure sleeping regions, wake some, and kill a store
+    /// Measure hibernating regions, wake some, and kill a store
     Idle {
-        /// How many
+        /// Number of regions
         #[arg(long, default_value_t = 5_000)]
         regions: u64,
     },

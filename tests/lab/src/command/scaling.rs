@@ -1,4 +1,5 @@
-//! What regions, connections, large values and transactions cost three stores, and how steady writes are.
+//! Measures the cost of regions, connections, large values and transactions on three stores, and
+//! the stability of write latency.
 
 use std::error::Error;
 use std::io::Write;
@@ -17,13 +18,14 @@ use crate::program;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Runs `tinykv-ctl bench` in pairs that take turns, and prints the ratios.
+/// Runs `tinykv-ctl bench` on alternating pairs of configurations, and prints the throughput
+/// ratios.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Pairs of each kind; medians are told
+    /// Number of pairs per comparison; the medians are reported
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
-    /// Measure this alone
+    /// Run only this measurement
     #[arg(long, value_enum)]
     only: Option<Part>,
 }
@@ -108,8 +110,9 @@ async fn values() -> Outcome<()> {
     Ok(())
 }
 
-/// The highest rate is that of a cluster whose regions have split: with a leader on each store, batches are smaller
-/// and the rate is lower than with the one region of an empty cluster.
+/// Measures put latency at 70% of the peak rate. The peak is measured after the regions have split.
+/// With a leader on each store, batches are smaller and the rate is lower than with the single
+/// region of an empty cluster.
 async fn steadiness() -> Outcome<()> {
     let (cluster, work) = (start(1).await?, "put --keys 10000000");
     let [empty, highest] = [90, 20].map(|seconds| rate(&bench(&cluster, work, seconds)));
@@ -131,7 +134,7 @@ fn pair(name: &str, rounds: u8, runs: [(&Cluster, &str); 2]) {
     println!("{name}: {:.2} {pairs:.0?}", other / base);
 }
 
-/// A cluster in which the keys of `bench` lie in so many regions.
+/// Starts a cluster in which the keys of `bench` are spread over `regions` regions.
 async fn start(regions: u32) -> Outcome<Cluster> {
     let planned = Cluster::new(&program::ctl()?, 1, 3)?;
     let planned = planned.with_store_arguments(&[
@@ -154,8 +157,8 @@ async fn start(regions: u32) -> Outcome<Cluster> {
     Ok(cluster)
 }
 
-/// The median times of a put, and of a transaction of one key: its timestamp, its commit, and both. One caller makes
-/// them in turn.
+/// Returns four median latencies for a single caller: a put, and the timestamp, commit and total of
+/// a one-key transaction. The caller alternates between puts and transactions.
 async fn single_calls(cluster: &Cluster) -> Outcome<[Duration; 4]> {
     let raw = RawClient::new(&cluster.placements(), Options::default());
     let transactions =

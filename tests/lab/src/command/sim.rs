@@ -1,9 +1,9 @@
 //! Runs the simulator: `sim --seed N` replays one seed, `sim --seeds A..B` a batch.
 //!
-//! `sim --seed N --minimize` finds out what a failing seed needs to fail.
+//! `sim --seed N --minimize` reduces a failing seed to a minimal setup that still fails.
 //!
-//! It ends with 0 when every seed is clean, every probe that must be hit was hit, and the batch
-//! did real work; with 1 otherwise, printing the command that replays the failure.
+//! The exit code is 0 if every seed passes, every required probe was hit, and the batch did real
+//! work. Otherwise it is 1, and the command that replays the failure is printed.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -17,31 +17,32 @@ use tinykv_sim::{self as sim, Profile, Report, Setup};
 
 use crate::ledger;
 
-/// Whole clusters in virtual time: production code under faults drawn from a seed.
+/// Simulates whole clusters in virtual time, running production code under faults generated from a
+/// seed.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
     /// Replay one seed
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
-    /// Run the seeds from A up to and without B
+    /// Run the seeds from A (inclusive) to B (exclusive)
     #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
-    /// How much work a seed is
+    /// Amount of work per seed
     #[arg(long, value_enum, default_value_t)]
     profile: Profile,
-    /// Leave out a kind of fault (may be given several times)
+    /// Disable a kind of fault (may be repeated)
     #[arg(long, value_name = "KIND", value_parser = kind)]
     without: Vec<&'static str>,
-    /// Let only the first faults happen
+    /// Inject only the first N faults
     #[arg(long, value_name = "N")]
     faults: Option<u64>,
-    /// Have at most so many clients
+    /// Maximum number of clients
     #[arg(long, value_name = "N")]
     clients: Option<u64>,
-    /// Let the faults last so many milliseconds
+    /// Duration of the fault phase, in milliseconds
     #[arg(long, value_name = "MS")]
     phase_ms: Option<u64>,
-    /// Make a failing seed smaller: what it does not need to fail is taken from it
+    /// Reduce a failing seed to a minimal setup that still fails
     #[arg(long, requires = "seed")]
     minimize: bool,
     /// Run each seed twice and compare the traces
@@ -50,7 +51,7 @@ pub(crate) struct Args {
     /// Write the trace of a seed to a file
     #[arg(long, value_name = "FILE", requires = "seed")]
     trace: Option<PathBuf>,
-    /// Append the figures to the ledger
+    /// Append the results to this ledger file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
 }
@@ -86,14 +87,14 @@ impl Args {
     }
 }
 
-/// The command that runs a seed again.
+/// Returns the command that replays a seed.
 fn replay(seed: u64, setup: &Setup) -> String {
     let arguments = setup.arguments();
     format!("cargo run -p tinykv-lab -- sim --seed {seed} {arguments}")
 }
 
 fn minimize(setup: &Setup, seed: u64) -> Result<(), String> {
-    // A panic is one way to fail; hundreds of them are not worth reading.
+    // Silence panic messages, because hundreds of the runs may fail by panicking.
     std::panic::set_hook(Box::new(|_| {}));
     let mut progress = |arguments: &str| println!("still fails: {arguments}");
     let smallest = sim::minimize(seed, setup, &mut progress)
@@ -135,12 +136,12 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
         total.add(&outcome.report);
         if seeds.end - seeds.start > 1 && (seed + 1 - seeds.start).is_multiple_of(100) {
             println!("{} seeds clean", seed + 1 - seeds.start);
-            // A progress line that cannot be written is no reason to stop.
+            // A failure to flush a progress line does not stop the run.
             let _ = std::io::stdout().flush();
         }
     }
     print_figures(args, &seeds, &total, cpu_time().saturating_sub(begin));
-    // A batch with something taken from it need not meet everything.
+    // Coverage requirements apply only to a large enough batch with the full setup.
     if seeds.end - seeds.start >= sim::BATCH_MIN && setup == Setup::new(setup.profile) {
         sim::judge_batch(&total, setup.profile)?;
     }
@@ -186,7 +187,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     }
 }
 
-/// CPU time of this process.
+/// Returns the CPU time of this process.
 fn cpu_time() -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,

@@ -1,4 +1,5 @@
-//! The cost of TLS and grants: two clusters get the same load in turn, then one gets many handshakes at once.
+//! Measures the cost of TLS and grants. Two clusters alternately run the same workload, then the
+//! secured one receives many concurrent handshakes.
 
 use std::error::Error;
 use std::path::Path;
@@ -23,7 +24,7 @@ pub(crate) struct Args {
     /// Pairs of runs for each workload
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
-    /// Handshakes at once, with one store; `ulimit -n` has to allow them
+    /// Number of concurrent handshakes with one store; `ulimit -n` must allow that many connections
     #[arg(long, default_value_t = 1_000)]
     handshakes: usize,
 }
@@ -80,7 +81,8 @@ async fn run(args: Args) -> Outcome<()> {
     storm(&secured, &certs, args.handshakes).await
 }
 
-/// Each store gets the handshakes in turn, so one of them leads the keys of the load.
+/// Sends a burst of handshakes to each store in turn, so that one burst hits the leader of the
+/// workload's keys.
 async fn storm(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()> {
     let [authority, certificate, key] =
         ["ca.crt", "admin.crt", "admin.key"].map(|it| certs.join(it));
@@ -89,7 +91,8 @@ async fn storm(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()
     for store in cluster.stores() {
         let load = ExactLoad::start(&client, &client, 4).await?;
         let (admin, began) = (admin.clone(), Instant::now());
-        // A thread of their own, so that the clients' side of the handshakes does not delay the load.
+        // Use a separate thread, so that the client side of the handshakes does not delay the
+        // workload.
         let all = tokio::task::spawn_blocking(move || {
             tokio::runtime::Builder::new_current_thread()
                 .enable_all()

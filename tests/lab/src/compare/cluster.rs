@@ -1,9 +1,9 @@
-//! Three stores of TinyKV beside three members of etcd, and beside Redis alone.
+//! Compares three TinyKV stores with three etcd members and with a single Redis server.
 //!
-//! Each system starts anew in each round, on the same disk, and does the same work: the same number of callers
-//! asks, each one call after the other, for the same keys and values. Writes are answered once they are synced,
-//! on a majority of the replicas where there are three; reads see the latest write. Only one system runs at a
-//! time.
+//! In each round, every system starts empty on the same disk and runs the same workloads, with the
+//! same number of callers and the same keys and values. Each caller makes one call at a time.
+//! Writes are acknowledged once they are synced, on a majority of the replicas if there are three.
+//! Reads see the latest write. Only one system runs at a time.
 
 mod data;
 mod disk;
@@ -24,14 +24,14 @@ use data::Data;
 pub(crate) use load::{Figures, Operation, Work};
 use system::System;
 
-/// Bytes of a value.
+/// Size of a value, in bytes.
 const VALUE_BYTES: usize = 100;
 
 const fn work(operation: Operation, callers: usize) -> Work {
     Work { operation, callers }
 }
 
-/// What each system does, one after the other.
+/// The workloads that each system runs, in order.
 const PLAN: [Work; 10] = [
     work(Operation::Put, 1),
     work(Operation::Put, 64),
@@ -45,66 +45,67 @@ const PLAN: [Work; 10] = [
     work(Operation::Exchange, 64),
 ];
 
-/// Gets the command lines of others.
+/// A callback that receives the command lines of third-party programs.
 pub(crate) type Tell = fn(String);
 
-/// How the systems are compared.
+/// The settings of a comparison.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// Plays the roles of TinyKV.
+    /// The executable that runs every TinyKV role.
     pub binary: PathBuf,
-    /// The program of etcd.
+    /// The etcd executable.
     pub etcd: PathBuf,
-    /// Connections to it that callers share.
+    /// Number of connections to etcd, shared by the callers.
     pub etcd_connections: usize,
-    /// The program of Redis.
+    /// The Redis executable.
     pub redis: PathBuf,
-    /// Where all data lies for a while.
+    /// Directory for all temporary data.
     pub dir: PathBuf,
-    /// Keys that are written before the works begin.
+    /// Number of keys to preload.
     pub keys: u64,
-    /// Time that each work takes before it is measured, and while it is.
+    /// Unmeasured warm-up time before each workload.
     pub warm_up: Duration,
-    /// The measured time.
+    /// Measured duration of each workload.
     pub duration: Duration,
-    /// Medians of so many rounds are told.
+    /// Number of rounds, whose medians are reported.
     pub rounds: usize,
 }
 
-/// What one system, reached in one way, came to.
+/// The results of one combination of system and client.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Outcome {
-    /// Which.
+    /// Name of the system.
     pub system: &'static str,
-    /// For each work; none where the system has no such operation.
+    /// Results per workload; `None` if the system does not support the operation.
     pub figures: Vec<Option<Figures>>,
-    /// Memory of its largest process after all works, without pages of mapped files.
+    /// Memory of the system's largest process after all workloads, excluding file-mapped pages.
     pub memory_bytes: u64,
 }
 
-/// Medians of all rounds.
+/// The median results over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Compared {
-    /// The works, in the order of the figures.
+    /// The workloads, in the same order as the results.
     pub works: Vec<Work>,
-    /// TinyKV by its own client first, then etcd.
+    /// Results per system. TinyKV with its native client is first, and etcd is second.
     pub systems: Vec<Outcome>,
-    /// For each work, TinyKV by its own client beside etcd.
+    /// Ratios of TinyKV with its native client to etcd, per workload.
     pub ratios: Vec<Ratio>,
-    /// One `fdatasync` after 4 KiB, in microseconds.
+    /// Time to write 4 KiB and `fdatasync` it, in microseconds.
     pub fdatasync_us: u64,
 }
 
-/// What TinyKV has by what etcd has.
+/// The ratios of TinyKV's results to etcd's.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Ratio {
-    /// Calls a second.
+    /// Ratio of calls per second.
     pub calls: f64,
-    /// Latency of 99 of 100 calls.
+    /// Ratio of 99th percentile latencies.
     pub p99: f64,
 }
 
-/// Does all works with each system in turn, round by round. `tell` gets the command lines of others.
+/// Runs all workloads on each system in turn, in every round. `tell` receives the command lines of
+/// third-party programs.
 ///
 /// # Errors
 /// A program cannot be run, or a call failed.

@@ -1,38 +1,40 @@
-//! The work of RocksDB's `db_bench`, done by a store in this process.
+//! Runs the workloads of RocksDB's `db_bench` on an in-process engine.
 
 use std::thread;
 
 use tokio::time::Instant;
 
-/// Keys have so many bytes: a number in order, and padding.
+/// Length of a key, in bytes: a big-endian number followed by padding.
 const KEY_BYTES: usize = 16;
-/// Values are cut out of so many bytes beside their own length.
+/// Size of the pool that values are sliced from, excluding one value's length of padding.
 const POOL_BYTES: usize = 1 << 20;
 
-/// One measurement. The names are those of `db_bench`.
+/// One workload to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Work {
-    /// What is done.
+    /// The workload's name in `db_bench`.
     pub name: &'static str,
-    /// By how many threads.
+    /// Number of threads.
     pub threads: u64,
-    /// One in so many of the keys is touched.
+    /// Divisor of the key count: each thread performs `keys / part` operations.
     pub part: u64,
 }
 
-/// A store with ordered keys. Calls panic when they fail: a comparison has no use for a failed one.
+/// An ordered key-value engine. Methods panic on failure, because a failed call invalidates the
+/// comparison.
 pub(crate) trait Embedded: Sync {
-    /// Writes a value; it is on the disk afterwards if `synced`, else the operating system has it.
+    /// Writes a value. It reaches the disk if `synced` is set, and the operating system's cache
+    /// otherwise.
     fn put(&self, key: &[u8], value: &[u8], synced: bool);
-    /// Whether there is a value; it is read.
+    /// Reads a key's value and returns whether it exists.
     fn get(&self, key: &[u8]) -> bool;
-    /// Reads the first key from this one on.
+    /// Reads the first key at or after `key`.
     fn seek(&self, key: &[u8]);
-    /// Reads that many keys and values in order, from one end.
+    /// Reads up to `count` pairs in order, from the start or the end, and returns the number read.
     fn walk(&self, count: u64, reverse: bool) -> u64;
 }
 
-/// Keys and values, the same for every store.
+/// The keys and values, which are the same for every engine.
 #[derive(Debug)]
 pub(crate) struct Data {
     keys: u64,
@@ -40,7 +42,7 @@ pub(crate) struct Data {
     pool: Vec<u8>,
 }
 
-/// A source of chance, the same for every store.
+/// A xorshift generator, which gives every engine the same random sequence.
 pub(super) struct Random(pub(super) u64);
 
 impl Random {
@@ -59,7 +61,7 @@ fn key(number: u64) -> [u8; KEY_BYTES] {
 }
 
 impl Data {
-    /// Values that compress to half their length, as those of `db_bench` do.
+    /// Generates values that compress to half their length, like those of `db_bench`.
     pub(crate) fn new(keys: u64, value_bytes: usize) -> Data {
         let (mut random, mut pool) = (Random(301), Vec::new());
         while pool.len() < POOL_BYTES + value_bytes {
@@ -75,7 +77,7 @@ impl Data {
         }
     }
 
-    /// Does the work; operations a second.
+    /// Runs a workload and returns the operations per second.
     pub(crate) fn run(&self, store: &dyn Embedded, work: Work) -> f64 {
         let count = self.keys / work.part;
         let begin = Instant::now();
@@ -115,7 +117,8 @@ impl Data {
             }),
             "seekrandom" => (0..count).for_each(|_| store.seek(&key(chosen()))),
             "readseq" | "readreverse" => {
-                // Half of the keys were never written, or more than once.
+                // Random writes repeat some keys and miss others, so only half of the keys are
+                // required.
                 let read = store.walk(count, name == "readreverse");
                 assert!(read > count / 2, "{read} of {count} keys were read");
             }

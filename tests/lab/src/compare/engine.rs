@@ -1,4 +1,4 @@
-//! The embedded engine beside RocksDB and Fjall.
+//! Compares the embedded engine with RocksDB and Fjall.
 
 use std::path::Path;
 
@@ -7,31 +7,31 @@ use serde::Serialize;
 use super::embedded::{Data, Embedded, Work};
 use super::{fjall, rocksdb, tinykv};
 
-/// How much of everything; the same for all.
+/// The data and cache sizes, which are the same for all engines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Bytes of a value.
+    /// Size of a value, in bytes.
     pub value_bytes: usize,
-    /// Bytes of uncompressed blocks in memory.
+    /// Capacity of the cache of uncompressed blocks, in bytes.
     pub cache_bytes: u64,
 }
 
-/// One work: operations a second, medians of all rounds.
+/// The results of one workload, as medians over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Compared {
-    /// As `db_bench` calls it.
+    /// The workload's name in `db_bench`.
     pub work: String,
-    /// Threads that did it.
+    /// Number of threads.
     pub threads: u64,
-    /// Of the embedded engine.
+    /// Operations per second of the embedded engine.
     pub tinykv: f64,
-    /// Of RocksDB.
+    /// Operations per second of RocksDB.
     pub rocksdb: f64,
-    /// Of Fjall.
+    /// Operations per second of Fjall.
     pub fjall: f64,
-    /// TinyKV's rate by RocksDB's.
+    /// TinyKV's rate divided by RocksDB's.
     pub ratio: f64,
 }
 
@@ -43,7 +43,8 @@ const fn work(name: &'static str, threads: u64, part: u64) -> Work {
     }
 }
 
-/// Each list begins with an empty store and goes on with what it has; a list in it runs in one process.
+/// The workloads to run. Each outer entry starts with an empty store, which its workloads share.
+/// Each inner list runs in one `db_bench` process.
 const PLAN: [&[&[Work]]; 4] = [
     &[&[work("fillseq", 1, 1)]],
     &[
@@ -62,11 +63,11 @@ const PLAN: [&[&[Work]]; 4] = [
     &[&[work("fillsync", 16, 500)]],
 ];
 
-/// Does all works with each store in turn, as many times as there are `rounds`. `tell` gets the command
-/// lines of others.
+/// Runs all workloads on each engine in turn, `rounds` times. `tell` receives the command lines of
+/// `db_bench`.
 ///
 /// # Errors
-/// RocksDB's benchmark cannot be run, or there is no room.
+/// RocksDB's benchmark cannot be run, or a temporary directory cannot be created.
 pub(crate) fn compare(
     dir: &Path,
     size: Size,

@@ -1,4 +1,4 @@
-//! Fjall, the other engine in Rust.
+//! Benchmark adapter for Fjall, another storage engine written in Rust.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub(super) fn open(dir: &Path, cache_bytes: u64) -> Fjall {
 impl Embedded for Fjall {
     fn put(&self, key: &[u8], value: &[u8], synced: bool) {
         self.keys.insert(key, value).expect("written");
-        // Without this the write may still be in a buffer of the process.
+        // Without `persist`, the write may remain in a user-space buffer.
         let mode = match synced {
             true => PersistMode::SyncData,
             false => PersistMode::Buffer,

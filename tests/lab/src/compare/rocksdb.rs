@@ -1,11 +1,12 @@
-//! RocksDB, by its own benchmark.
+//! Measures RocksDB with its own benchmark, `db_bench`.
 
 use std::path::Path;
 use std::process::Command;
 
 use super::embedded::Work;
 
-/// The command for some works one after the other, on what an earlier one left or on nothing.
+/// Builds the command that runs `works` in order, on a new database if `is_new` is set and on the
+/// existing one otherwise.
 pub(super) fn command(
     dir: &Path,
     works: &[Work],
@@ -34,10 +35,10 @@ pub(super) fn command(
     command
 }
 
-/// Runs it; operations a second of each work.
+/// Runs the command and returns the operations per second of each workload.
 ///
 /// # Errors
-/// It cannot be run, or did not tell all figures.
+/// The command cannot be run, or its output lacks a result.
 pub(super) fn run(command: &mut Command, works: &[Work]) -> Result<Vec<f64>, String> {
     let output = command.output();
     let output =

@@ -1,4 +1,4 @@
-//! The embedded engine of TinyKV.
+//! Benchmark adapter for TinyKV's embedded engine.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use tinykv_engine::{Direction, Durability, Standalone, StandaloneOptions};
 
 use super::embedded::Embedded;
 
-/// Opens one with a cache of this size; filters and compression are as they come.
+/// Opens an engine with a cache of `cache_bytes`, and with the default filters and compression.
 pub(super) fn open(dir: &Path, cache_bytes: u64) -> Standalone {
     let mut options = StandaloneOptions::default();
     options.engine.lsm.cache_bytes_max = cache_bytes;

@@ -1,4 +1,4 @@
-//! What is counted: the ways that each put and get of a store goes.
+//! The counted workloads, which cover the code paths of every put and get in a store.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::{Work, counted};
 const VALUE: [u8; 100] = [b'v'; 100];
 const LEADER: PeerId = PeerId(1);
 const FOLLOWER: PeerId = PeerId(2);
-/// The bound of followers to their leader.
+/// Time for which a follower withholds its vote after a message from its leader.
 const VOTE_HOLD: Duration = Duration::from_millis(500);
 
-/// All of them.
+/// All counted workloads.
 pub(crate) const WORKS: [Work; 5] = [
     Work {
         name: "engine_put",
@@ -49,7 +49,7 @@ pub(crate) const WORKS: [Work; 5] = [
     },
 ];
 
-/// Keys in an order that looks like none.
+/// Returns `count` keys in pseudorandom order.
 fn keys(count: u32) -> Vec<Bytes> {
     let keys = (0..count).map(|number| format!("key{:013}", number.wrapping_mul(2_654_435_761)));
     keys.map(Bytes::from).collect()
@@ -70,13 +70,13 @@ fn put(store: &Standalone, keys: Vec<Bytes>) {
     }
 }
 
-/// A small write into log and memtable.
+/// Measures a small write to the log and the memtable.
 fn engine_put(count: u32) {
     let keys = keys(count);
     with_store(|store| counted(|| put(store, keys)));
 }
 
-/// A read from a table whose blocks are in memory.
+/// Measures a read from a table whose blocks are cached.
 fn engine_get(count: u32) {
     let keys = keys(count);
     let get = |store: &Standalone| {
@@ -93,7 +93,7 @@ fn engine_get(count: u32) {
     });
 }
 
-/// What the leader says with the entry at this index, when the one before is committed.
+/// Returns the leader's append message for the entry at `index`, with the previous entry committed.
 fn append(index: u64) -> Message {
     let id = |index| EntryId {
         term: Term(if index == 0 { 0 } else { 1 }),
@@ -119,7 +119,7 @@ fn append(index: u64) -> Message {
     }
 }
 
-/// A follower takes in an entry, persists it, answers, and applies the one before.
+/// Measures a follower that receives an entry, persists it, responds, and applies the previous one.
 fn raft_append(count: u32) {
     let configuration = Configuration {
         voters: [LEADER, FOLLOWER, PeerId(3)].into(),
@@ -144,7 +144,7 @@ fn raft_append(count: u32) {
     assert_eq!(raft.applied(), LogIndex(u64::from(count) - 1));
 }
 
-/// One append between stores.
+/// Returns one append message between stores.
 fn peer_messages() -> [PeerMessage; 1] {
     let peer = |id: PeerId| Peer::voter(id, StoreId(id.0));
     [PeerMessage {
@@ -158,7 +158,7 @@ fn peer_messages() -> [PeerMessage; 1] {
     }]
 }
 
-/// A message between stores as bytes.
+/// Measures encoding a message between stores.
 fn encode(count: u32) {
     let messages = peer_messages();
     counted(|| {
@@ -168,7 +168,7 @@ fn encode(count: u32) {
     });
 }
 
-/// The same back.
+/// Measures decoding a message between stores.
 fn decode(count: u32) {
     let encoded = encode_messages(&peer_messages());
     counted(|| {

@@ -1,14 +1,14 @@
-//! Latencies of many calls in little memory: buckets of 1/16 of their value.
+//! A compact latency histogram, whose buckets are at most 1/16 as wide as their values.
 
 use std::time::Duration;
 
-/// Buckets for each doubling.
+/// Number of buckets per power of two.
 const PARTS: usize = 16;
 
-/// See the module.
+/// A histogram of call latencies.
 #[derive(Clone)]
 pub(crate) struct Latencies {
-    /// Calls by bucket of their microseconds.
+    /// Number of calls in each bucket of latencies, which are measured in microseconds.
     buckets: Vec<u64>,
     longest: Duration,
 }
@@ -43,7 +43,7 @@ impl Latencies {
         self.longest
     }
 
-    /// What this part of all calls did not take longer than, in microseconds.
+    /// Returns the latency at quantile `part`, in microseconds.
     pub(crate) fn within(&self, part: f64) -> u64 {
         let wanted = (self.count() as f64 * part).ceil() as u64;
         let mut seen = 0;
@@ -57,13 +57,14 @@ impl Latencies {
     }
 }
 
-/// Exact below `PARTS`, then `PARTS` to each doubling.
+/// Returns the bucket of a latency. Buckets are exact below `PARTS`; above that, there are `PARTS`
+/// per power of two.
 fn bucket(micros: u64) -> usize {
     let doublings = micros.max(PARTS as u64).ilog2() - PARTS.ilog2();
     PARTS * doublings as usize + (micros >> doublings) as usize
 }
 
-/// The last value of a bucket.
+/// Returns the largest value in a bucket.
 fn end_of(bucket: usize) -> u64 {
     let doublings = (bucket / PARTS).saturating_sub(1) as u32;
     (((bucket - PARTS * doublings as usize) as u64 + 1) << doublings) - 1

@@ -1,4 +1,5 @@
-//! Opening after `kill -9`: it takes as long as the unflushed log, whatever the amount of data.
+//! Measures reopening after `kill -9`. The time must depend on the unflushed log, not on the total
+//! amount of data.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -12,18 +13,19 @@ use tinykv_lsm::WriteBatch;
 
 use super::{Findings, Outcome};
 
-/// Bytes of every value, and values of a batch.
+/// The size of a value in bytes, and the number of values per batch, respectively.
 const VALUE_BYTES: usize = 1000;
 const BATCH: u64 = 50;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Data to write before the kill
+    /// Amount of data to write before the kill, in MiB
     #[arg(long, default_value_t = 64)]
     mebibytes: u64,
 }
 
-/// The other process: writes so much, says so, and goes on until it is killed.
+/// Runs in the child process and writes until it is killed. Prints the number of keys once the
+/// requested amount is written.
 pub(super) fn fill(dir: &Path, args: &Args) -> Outcome<()> {
     let wanted = args.mebibytes << 20;
     let store = Standalone::open(OsEnv::shared(), dir, StandaloneOptions::default())?;

@@ -1,4 +1,5 @@
-//! A write-heavy run: no second may pass without a write, and hardly a write may take long.
+//! A write-heavy run. Every second must complete a write, and the 99.9th percentile latency must
+//! stay low.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tinykv_env::{Env, OsEnv, Prng};
 use super::latency::Latencies;
 use super::{Findings, Outcome};
 
-/// Bytes of every value.
+/// Size of a value, in bytes.
 const VALUE_BYTES: usize = 200;
 
 #[derive(Debug, clap::Args)]
@@ -20,7 +21,7 @@ pub(super) struct Args {
     /// Duration of the run
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Threads that write
+    /// Number of writer threads
     #[arg(long, default_value_t = 4)]
     writers: u64,
     /// Number of distinct keys
@@ -102,12 +103,13 @@ struct Run<'a> {
     begun: Duration,
     length: Duration,
     keys: u64,
-    /// Writes acknowledged in each second.
+    /// Number of writes acknowledged in each second.
     by_second: &'a [AtomicU64],
 }
 
 impl Run<'_> {
-    /// One writer; every thousandth write is synced. Answers the latencies of the two kinds.
+    /// Runs one writer, which syncs one in a thousand writes at random. Returns the latencies of
+    /// the buffered and of the synced writes.
     fn write(&self, number: u64) -> Result<(Latencies, Latencies), EngineError> {
         let mut random = Prng::new(number + 1);
         let (mut buffered, mut synced) = (Latencies::new(), Latencies::new());
@@ -115,7 +117,7 @@ impl Run<'_> {
         while before - self.begun < self.length {
             let key = format!("key-{:012}", random.below(self.keys));
             let mut value = vec![b'.'; VALUE_BYTES];
-            // Half of it can be compressed.
+            // Only half of the value is random, so that the rest is compressible.
             random.fill(&mut value[..VALUE_BYTES / 2]);
             let is_synced = random.chance(1000);
             let durability = match is_synced {

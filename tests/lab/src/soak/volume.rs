@@ -1,5 +1,5 @@
-//! Much data: memory stays within its budget, and what compactions leave takes hardly more space
-//! than the data itself.
+//! A run with a large data set. Memory must stay within its budget, and space amplification must be
+//! low after compaction.
 
 use std::path::Path;
 
@@ -10,9 +10,9 @@ use tinykv_lsm::WriteBatch;
 
 use super::{Findings, Outcome};
 
-/// Operations of a batch.
+/// Number of operations per batch.
 const BATCH: u64 = 100;
-/// What the process may take beside cache and memtables.
+/// The memory budget of the process beyond the cache and the memtables.
 const REST_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -20,10 +20,10 @@ pub(super) struct Args {
     /// Number of keys
     #[arg(long, default_value_t = 200_000)]
     keys: u64,
-    /// Size of a key
+    /// Size of a key, in bytes
     #[arg(long, default_value_t = 16)]
     key_bytes: usize,
-    /// Size of a value
+    /// Size of a value, in bytes
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
 }
@@ -46,14 +46,15 @@ pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
         value_bytes,
     };
     writer.write(0..keys, 1)?;
-    // A quarter of all keys once more.
+    // Overwrite a quarter of the keys.
     writer.write((0..keys).step_by(4), 2)?;
     store.flush()?;
     let loaded = store.statistics();
     store.close()?;
     drop(store);
 
-    // Without threads of its own the store does everything due before it says that nothing is.
+    // Without background threads, `run_job` returns `false` only after all pending jobs have
+    // finished.
     let threadless = StandaloneOptions {
         background_threads: 0,
         ..options
@@ -114,7 +115,7 @@ impl Writer<'_> {
         let mut batch = WriteBatch::new();
         for number in numbers {
             let mut value = vec![b'.'; self.value_bytes];
-            // Half of it can be compressed.
+            // Only half of the value is random, so that the rest is compressible.
             random.fill(&mut value[..self.value_bytes / 2]);
             batch.put(scatter(number, self.key_bytes), value);
             if batch.len() as u64 == BATCH {
@@ -127,7 +128,7 @@ impl Writer<'_> {
     }
 }
 
-/// Numbers in scattered order, each once, as keys of at least 16 bytes.
+/// Maps a number to a unique key of at least 16 bytes, in scattered order.
 fn scatter(number: u64, bytes: usize) -> Vec<u8> {
     let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut key = format!("{scattered:016x}").into_bytes();
@@ -135,7 +136,7 @@ fn scatter(number: u64, bytes: usize) -> Vec<u8> {
     key
 }
 
-/// The most memory this process has ever had.
+/// Returns the peak resident memory of this process, in bytes.
 fn peak_bytes() -> Outcome<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

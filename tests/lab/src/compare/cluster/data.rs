@@ -1,24 +1,25 @@
-//! Keys and values, the same for every system.
+//! Generates the same keys and values for every system.
 
 use bytes::Bytes;
 
 use super::super::embedded::Random;
 use super::system::{Caller, System};
 
-/// Values are cut out of so many random bytes beside their own length.
+/// Size of the pool of random bytes that values are sliced from, excluding one value's length of
+/// padding.
 const POOL_BYTES: usize = 1 << 20;
-/// The exponent by which few keys are asked for often: that of the Yahoo! Cloud Serving Benchmark.
+/// The Zipfian exponent of key popularity, as in the Yahoo! Cloud Serving Benchmark.
 const SKEW: f64 = 0.99;
-/// A prime, so that popular keys lie apart.
+/// A prime multiplier that scatters popular keys across the key space.
 const SPREAD: u64 = 2_654_435_761;
-/// Keys that are written with one call before the works begin: what etcd takes by default.
+/// Number of keys per call during the preload. This is etcd's default limit for a transaction.
 const FILL_KEYS: u64 = 128;
 
 pub(super) struct Data {
     keys: u64,
     value_bytes: usize,
     pool: Bytes,
-    /// The share of requests that goes to this rank and those before it.
+    /// The cumulative share of requests, by popularity rank.
     shares: Vec<f64>,
 }
 
@@ -53,12 +54,12 @@ impl Data {
         Ok(())
     }
 
-    /// Any key, each as often as the others.
+    /// Returns a uniformly random key.
     pub(super) fn uniform(&self, random: &mut Random) -> Bytes {
         key(random.next() % self.keys)
     }
 
-    /// A key of the first half, and one of the second, in any order.
+    /// Returns one key from each half of the key space, in random order.
     pub(super) fn pair(&self, random: &mut Random) -> [Bytes; 2] {
         let half = self.keys / 2;
         let mut pair = [0, half].map(|first| key(first + random.next() % half));
@@ -68,7 +69,7 @@ impl Data {
         pair
     }
 
-    /// All keys with values, and the first key of the second half.
+    /// Returns all key-value pairs, and the first key of the second half.
     pub(super) fn halves(&self) -> (Vec<(Bytes, Bytes)>, String) {
         let mut random = Random(303);
         let pairs = (0..self.keys).map(|number| (key(number), self.value(&mut random)));
@@ -79,15 +80,15 @@ impl Data {
         )
     }
 
-    /// The ends of so many keys in a row. Both are told, because etcd counts all keys of a range,
-    /// whatever the limit.
+    /// Returns the bounds of a random range of `length` keys. Scans need both bounds, because etcd
+    /// counts all keys in a range regardless of the limit.
     pub(super) fn range(&self, length: u32, random: &mut Random) -> (Bytes, Bytes) {
         let length = u64::from(length);
         let first = random.next() % (self.keys - length);
         (key(first), key(first + length))
     }
 
-    /// Any key, few of them very often.
+    /// Returns a random key with a Zipfian distribution.
     pub(super) fn skewed(&self, random: &mut Random) -> Bytes {
         let chosen = (random.next() >> 11) as f64 / (1_u64 << 53) as f64;
         let rank = self.shares.partition_point(|share| *share <= chosen) as u64;

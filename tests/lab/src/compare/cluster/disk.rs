@@ -1,4 +1,4 @@
-//! What the disk itself takes.
+//! Measures the raw sync latency of the disk.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const BLOCK_BYTES: usize = 4 << 10;
 const BLOCKS: usize = 500;
 
-/// Microseconds until 4 KiB are written over old ones and synced, median.
+/// Returns the median time to overwrite and sync 4 KiB, in microseconds.
 pub(super) fn fdatasync_us(dir: &Path) -> Result<u64, String> {
     let measure = || -> io::Result<Vec<u64>> {
         let file: File = tempfile::tempfile_in(dir)?;

@@ -1,4 +1,4 @@
-//! Three members of etcd, asked over gRPC.
+//! A three-member etcd cluster, accessed over gRPC.
 
 mod messages;
 
@@ -27,17 +27,18 @@ pub(super) const REMEDY: &str = "etcd comes with `apt install etcd-server`, or w
 
 const MEMBERS: usize = 3;
 
-/// What a condition looks at: the revision at which a key was written last.
+/// The comparison target that selects the revision at which a key was last modified.
 const MOD_REVISION: i32 = 2;
 
 pub(super) struct Etcd {
     processes: Processes,
-    /// To the member that leads; callers share them.
+    /// Connections to the leader, shared by the callers.
     connections: Vec<Channel>,
     callers: AtomicUsize,
 }
 
-/// Starts members as they come: each write is synced by a majority before it is answered.
+/// Starts the members with etcd's default durability: a majority syncs each write before it is
+/// acknowledged.
 pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Etcd, String> {
     let mut processes = Processes::new(&settings.dir)?;
     let ports = free_ports(2 * MEMBERS).map_err(|error| error.to_string())?;
@@ -80,7 +81,7 @@ async fn connect(address: &str) -> Result<Channel, String> {
     endpoint.connect().await.map_err(|error| error.to_string())
 }
 
-/// Where the member serves that leads.
+/// Returns the client URL of the leader.
 async fn leader(ports: &[u16]) -> Result<String, String> {
     for port in ports {
         let address = format!("http://127.0.0.1:{port}");
@@ -186,7 +187,8 @@ impl Caller for EtcdCaller {
         self.transact(Vec::new(), write).await.map(drop)
     }
 
-    /// Both are read at once, and written if nobody has written them since.
+    /// Reads both keys atomically, and writes them if neither has changed since. Retries on a
+    /// conflict.
     async fn exchange(&mut self, keys: [Bytes; 2]) -> Result<(), String> {
         loop {
             let read = keys.each_ref().map(|key| RequestOp {

@@ -1,4 +1,4 @@
-//! Callers that ask, each one call after the other, and how long each call took.
+//! Runs concurrent callers that each make one call at a time, and measures their latency.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use super::Settings;
 use super::data::Data;
 use super::system::{Caller, System};
 
-/// Pairs that a scan reads.
+/// Number of pairs that a scan reads.
 const SCAN_LENGTH: u32 = 50;
 
-/// What callers ask for.
+/// The operation that the callers perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Operation {
@@ -23,22 +23,22 @@ pub(crate) enum Operation {
     Put,
     /// Read the latest value.
     Get,
-    /// Half reads and half writes, few keys often.
+    /// Half reads and half writes, with skewed key popularity.
     YcsbA,
     /// Read 50 pairs in order.
     Scan,
-    /// Write a value by a transaction.
+    /// Write a value in a transaction.
     Commit,
-    /// Exchange the values of two keys, which lie in different regions where there are any.
+    /// Swap the values of two keys, which are in different regions if the system has regions.
     Exchange,
 }
 
-/// One measurement.
+/// One workload to measure.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Work {
-    /// What is asked for.
+    /// The operation to perform.
     pub operation: Operation,
-    /// By how many at the same time.
+    /// Number of concurrent callers.
     pub callers: usize,
 }
 
@@ -58,14 +58,14 @@ impl fmt::Display for Work {
     }
 }
 
-/// What a work came to.
+/// The results of one workload.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Figures {
-    /// Calls a second of all callers together.
+    /// Total calls per second of all callers.
     pub per_second: f64,
     /// Median latency in microseconds.
     pub p50_us: u64,
-    /// What 99 of 100 calls took at most.
+    /// 99th percentile latency in microseconds.
     pub p99_us: u64,
 }
 
@@ -99,7 +99,8 @@ pub(super) async fn run<S: System>(
     })
 }
 
-/// Microseconds of each call that began in the measured time.
+/// Runs one caller until `end`. Returns the latency, in microseconds, of each call that began after
+/// the warm-up.
 async fn ask<C: Caller>(
     mut caller: C,
     number: usize,

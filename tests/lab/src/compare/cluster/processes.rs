@@ -1,4 +1,4 @@
-//! The processes of others.
+//! Manages the processes of third-party systems.
 
 use std::fs::File;
 use std::path::Path;
@@ -11,17 +11,18 @@ use tokio::time::{Instant, interval};
 use super::Tell;
 use tinykv_cluster::Site;
 
-/// How long a system may take to answer after its start.
+/// Timeout for a system to respond after it starts.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Processes with a directory of their own. Dropping them ends them and removes it.
+/// Processes that share a temporary directory. Dropping this value kills them and removes the
+/// directory.
 pub(super) struct Processes {
     children: Vec<Child>,
     dir: TempDir,
 }
 
-/// Whether a program can be run; else how to get it.
+/// Checks that a program can be run. The error includes `remedy`, which explains how to install it.
 pub(super) fn check(program: &Path, remedy: &str) -> Result<(), String> {
     let output = Command::new(program).arg("--version").output();
     match output {
@@ -33,7 +34,8 @@ pub(super) fn check(program: &Path, remedy: &str) -> Result<(), String> {
     }
 }
 
-/// Memory of a process without pages of mapped files: the kernel can drop those, and etcd maps its database.
+/// Returns the resident memory of a process, excluding file-mapped pages. The kernel can evict
+/// those, and etcd maps its database.
 pub(super) fn memory_bytes(process: u32) -> Result<u64, String> {
     let path = format!("/proc/{process}/status");
     let status = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
@@ -89,14 +91,14 @@ impl Processes {
 impl Drop for Processes {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // Only one that has ended by itself cannot be killed.
+            // `kill` fails only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// Looks again and again until there is something.
+/// Retries `look` until it succeeds or `START_TIME_MAX` elapses.
 pub(super) async fn until<T>(
     mut look: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {

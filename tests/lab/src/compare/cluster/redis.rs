@@ -1,4 +1,4 @@
-//! Redis alone, and the protocol that it shares with the stores of TinyKV.
+//! A single Redis server, and a client for the protocol that it shares with TinyKV's stores.
 
 use std::process::Command;
 
@@ -19,7 +19,7 @@ pub(super) struct Redis {
     address: String,
 }
 
-/// Starts a process that syncs each write before it answers.
+/// Starts a server that syncs each write before it replies.
 pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Redis, String> {
     let mut processes = Processes::new(&settings.dir)?;
     let ports = free_ports(1).map_err(|error| error.to_string())?;
@@ -65,7 +65,7 @@ impl System for Redis {
     }
 }
 
-/// A caller with a connection of its own, as clients of Redis have it.
+/// A caller with its own connection, as is usual for Redis clients.
 pub(super) struct RespCaller(BufReader<TcpStream>);
 
 impl RespCaller {
@@ -80,7 +80,7 @@ impl RespCaller {
             .map_err(|error: std::io::Error| error.to_string())
     }
 
-    /// The length of a value that is answered, if one is.
+    /// Sends a command and returns the length of the value in the reply, if there is one.
     async fn call(&mut self, words: &[&[u8]]) -> Result<Option<usize>, String> {
         let exchange = async {
             self.0.write_all(&resp::command(words)).await?;

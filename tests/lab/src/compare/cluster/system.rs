@@ -1,22 +1,24 @@
-//! What is compared.
+//! The interface of the systems under comparison.
 
 use bytes::Bytes;
 
-/// A running system, reached in one way. Dropping it ends its processes and removes its data.
+/// A running system, accessed through one kind of client. Dropping it kills its processes and
+/// removes its data.
 pub(super) trait System {
-    /// Its name in tables.
+    /// The system's name in result tables.
     const NAME: &'static str;
     /// Whether keys can be read in order.
     const IS_ORDERED: bool;
-    /// Whether its callers make transactions here.
+    /// Whether the transactional workloads run on this system.
     const IS_TRANSACTIONAL: bool = false;
-    /// One that asks, one call after the other.
+    /// The client type, which makes one call at a time.
     type Caller: Caller;
 
-    /// Another caller.
+    /// Creates a new caller.
     async fn caller(&self) -> Result<Self::Caller, String>;
 
-    /// Has all keys for transactions, half of them on either side of `middle`.
+    /// Preloads the keys for the transactional workloads, and splits them into two halves at
+    /// `middle`.
     async fn begin_transactions(
         &self,
         _pairs: &[(Bytes, Bytes)],
@@ -25,16 +27,16 @@ pub(super) trait System {
         Ok(())
     }
 
-    /// The processes that hold data.
+    /// Returns the ids of the processes that hold data.
     fn processes(&self) -> Vec<u32>;
 
-    /// What the processes said, for messages.
+    /// Returns the logs of the processes, for error messages.
     fn logs(&self) -> String;
 }
 
-/// One that asks, one call after the other. Any failure ends the comparison.
+/// A client that makes one call at a time. Any failure ends the comparison.
 pub(super) trait Caller: Send + 'static {
-    /// Writes many keys with as few calls as can be.
+    /// Writes many keys in as few calls as possible.
     fn fill(
         &mut self,
         pairs: Vec<(Bytes, Bytes)>,
@@ -43,10 +45,10 @@ pub(super) trait Caller: Send + 'static {
     /// Writes a key.
     fn put(&mut self, key: Bytes, value: Bytes) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// The length of the latest value of a key.
+    /// Reads the latest value of a key and returns its length.
     fn get(&mut self, key: Bytes) -> impl Future<Output = Result<Option<usize>, String>> + Send;
 
-    /// How many pairs there are from a key on, before another; reads so many at most.
+    /// Reads up to `limit` pairs in the range `from..to` and returns their number.
     fn scan(
         &mut self,
         from: Bytes,
@@ -54,7 +56,7 @@ pub(super) trait Caller: Send + 'static {
         limit: u32,
     ) -> impl Future<Output = Result<usize, String>> + Send;
 
-    /// Writes a key by a transaction.
+    /// Writes a key in a transaction.
     fn commit(
         &mut self,
         _key: Bytes,
@@ -63,7 +65,7 @@ pub(super) trait Caller: Send + 'static {
         async { Err("there are no transactions".to_owned()) }
     }
 
-    /// Gives each of two keys the value of the other one, as one step, however often that has to be tried.
+    /// Atomically swaps the values of two keys, retrying on conflicts.
     fn exchange(&mut self, _keys: [Bytes; 2]) -> impl Future<Output = Result<(), String>> + Send {
         async { Err("there are no transactions".to_owned()) }
     }

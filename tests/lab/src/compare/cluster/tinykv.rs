@@ -1,4 +1,4 @@
-//! Three stores and a placement driver of TinyKV, asked in three ways.
+//! A TinyKV cluster of three stores and a placement driver, accessed through three kinds of client.
 
 use std::time::Duration;
 
@@ -19,23 +19,23 @@ const STORES: usize = 3;
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Keys that one transaction writes before the works begin.
+/// Number of keys per transaction during the preload.
 const FILL_KEYS: usize = 500;
 
-/// By its own clients.
+/// TinyKV accessed through its native clients.
 pub(super) struct Own(Cluster, OwnCaller);
 
-/// Plain keys by one client, transactions by the other.
+/// A pair of native clients: one for raw keys and one for transactions.
 #[derive(Clone)]
 pub(super) struct OwnCaller {
     plain: RawClient,
     transactions: TransactionClient,
 }
 
-/// By TiKV's client for Rust.
+/// TinyKV accessed through TiKV's Rust client.
 pub(super) struct ByTikvClient(Cluster, tikv_client::RawClient);
 
-/// By Redis's protocol.
+/// TinyKV accessed through the Redis protocol.
 pub(super) struct ByResp(Cluster);
 
 pub(super) async fn own(settings: &Settings) -> Result<Own, String> {
@@ -164,7 +164,7 @@ impl Caller for OwnCaller {
         transaction.put(key.clone(), value.clone());
         match transaction.commit().await {
             Ok(_) => Ok(()),
-            // Another caller has written it at the same time.
+            // Another caller wrote the key concurrently. The call still counts as completed.
             Err(TransactionError::WriteConflict { .. }) => Ok(()),
             Err(error) => Err(error.to_string()),
         }

@@ -1,5 +1,5 @@
-//! The part of etcd's messages (`etcdserverpb/rpc.proto`) that the comparison needs. Fields that are left out
-//! have their default: reads are linearizable, and writes do not tell what was there before.
+//! The subset of etcd's messages (`etcdserverpb/rpc.proto`) that the comparison needs. Omitted
+//! fields take their defaults: reads are linearizable, and writes do not return the previous value.
 
 use bytes::Bytes;
 
@@ -66,7 +66,8 @@ pub(super) struct RequestOp {
     pub(super) request_put: Option<PutRequest>,
 }
 
-/// The key must have been written last at this revision. `result` 0 means equal.
+/// A condition that the key was last modified at `mod_revision`. The omitted `result` field
+/// defaults to 0, which means equal.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Compare {
     #[prost(int32, tag = "2")]
