@@ -1,4 +1,4 @@
-//! Backup, restore and clone, by the command line, on clusters of real processes.
+//! Tests backup, restore and clone through the command-line tool, on clusters of real processes.
 
 mod bad_input;
 mod bucket;
@@ -18,7 +18,7 @@ use tinykv_env::Prng;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A running cluster with regions that begin at `k1` to `k4`. Commands run in the directory of its logs.
+/// Starts a cluster that is split at `k1` to `k4`. Commands run in its log directory.
 async fn cluster(stores: usize) -> Cluster {
     let mut planned = Cluster::new(crate::binary(), 1, stores).expect("a plan");
     let credentials = planned.log_dir().join("credentials").display().to_string();
@@ -43,7 +43,7 @@ fn client(placements: &[String]) -> RawClient {
     RawClient::new(placements, Options { deadline: PATIENCE })
 }
 
-/// Writes `k000` to `k499`, with 4 KiB each that cannot be compressed.
+/// Writes `k000` to `k499`, each with 4 KiB of incompressible data.
 async fn fill(cluster: &Cluster, seed: u64) {
     let mut random = Prng::new(seed);
     let mut value = || {
@@ -59,7 +59,7 @@ async fn fill(cluster: &Cluster, seed: u64) {
     }
 }
 
-/// The files of a folder, by name.
+/// Returns the files in a directory, sorted by name.
 fn files(cluster: &Cluster, folder: &str) -> Vec<PathBuf> {
     let entries = cluster
         .log_dir()

@@ -1,5 +1,5 @@
-//! A short run of what `lab chaos` does at length: processes in network namespaces, killed
-//! and cut off, and the history of their clients checked. Needs root.
+//! A short version of `lab chaos`: kills and partitions processes in network namespaces, and checks
+//! the clients' history. Needs root.
 
 use std::time::Duration;
 

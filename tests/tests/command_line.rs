@@ -1,4 +1,4 @@
-//! The command line on a cluster of processes: files of records in and out, loads that are measured.
+//! Tests the command-line tool's import, export and benchmarks on a cluster of processes.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -33,14 +33,14 @@ impl Site {
             .expect("the command line runs")
     }
 
-    /// What a command prints that has to succeed.
+    /// Runs a command that must succeed and returns its standard output.
     fn done(&self, arguments: &[&str]) -> String {
         let output = self.ctl(arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// What a command says that has to be refused.
+    /// Runs a command that must exit with code 1 and returns its standard error.
     fn refused(&self, arguments: &[&str]) -> String {
         let output = self.ctl(arguments);
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
@@ -53,7 +53,7 @@ impl Site {
         path.to_string_lossy().into_owned()
     }
 
-    /// An import of a pipe that was given this and stays open.
+    /// Starts an import from a pipe, writes `text` to it, and leaves the pipe open.
     fn import_pipe(&self, text: &str) -> Child {
         let mut command = self.command(&["import"]);
         command
@@ -123,7 +123,7 @@ fn loads_are_measured_and_leave_nothing() {
 fn files_go_in_and_come_out() {
     let site = Site::start();
 
-    // What is wrong is found before the first write, and a check writes nothing.
+    // Invalid input is detected before the first write, and a dry run writes nothing.
     let wrong = site.file("wrong.tsv", "a\tb\nc\td\nalone\n");
     let told = site.refused(&["import", &wrong]);
     assert!(
@@ -145,7 +145,7 @@ fn files_go_in_and_come_out() {
         "A-1\t{\"name\":\"Jam\",\"price\":\"1,50\"}\nB-2\t{\"name\":\"Tea\",\"price\":\"2,00\"}\n"
     );
 
-    // What scan prints and what export writes is imported as it is, with the moment of expiry.
+    // The output of `scan` and `export` can be imported unchanged. Exports preserve expiry times.
     site.done(&["put", "path", "C:\\temp\\new"]);
     site.done(&["put", "lines", "two\nlines\t\"quoted\""]);
     let scanned = site.file("scan.txt", &site.done(&["scan"]));
@@ -173,10 +173,10 @@ fn files_go_in_and_come_out() {
     site.done(&["import", &scanned]);
     assert_eq!(site.done(&["checksum"]), sum);
 
-    // An import that is interrupted says where to go on.
+    // An interrupted import reports where to resume.
     site.done(&["del", "--prefix", "", "--yes"]);
     let mut import = site.import_pipe("a\t1\nb\t2\n");
-    // Waiting would close the pipe, and its end could reach the import before the signal.
+    // Keep the pipe open: waiting would close it, and the import could see EOF before the signal.
     let _open = import.stdin.take();
     site.cluster
         .until(&["count"], |answer| answer.contains(r#""count": 2"#));

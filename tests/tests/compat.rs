@@ -1,15 +1,16 @@
-//! What was released stays: data of each version opens whole in this one, and flags, subcommands
-//! and metrics are only added.
+//! Backward compatibility: this version must open the data of every released version without loss.
+//! Flags, subcommands and metrics may be added but never removed.
 //!
 //! `tests/compat/` has a directory for each released version, named after its commit:
 //!
 //! * `cluster.tar.zst`: the data directories `data/placement-1` and `data/store-*` of processes
-//!   that were killed with -9, and `cluster.jsonl.zst`: what `tinykv-ctl export` wrote of them.
+//!   that were killed with `kill -9`, and `cluster.jsonl.zst`: their contents, from
+//!   `tinykv-ctl export`.
 //! * `standalone.tar.zst`: the directory `data` of an embedded store with small options, and
-//!   `standalone.tsv.zst`: its keys and values, escaped as Rust does.
-//! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: name and type of
+//!   `standalone.tsv.zst`: its keys and values, with Rust's escapes.
+//! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: the name and type of
 //!   every metric.
-//! * Where the version has them: `transactional.tsv.zst` and `users.json` of that cluster,
+//! * If the version supports them: `transactional.tsv.zst` and `users.json` of that cluster,
 //!   `redis-commands.txt`, and `backup.tar.zst` with its raw keys in `backup.jsonl.zst`.
 //!
 //! The module `backup` restores the samples in `tests/compat/backups`, and `lab kill9 upgrade` runs
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 use crate::binary;
 
-/// The directories of all released versions.
+/// Returns the directories of all released versions.
 fn versions() -> Vec<PathBuf> {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("compat");
     let entries = std::fs::read_dir(all).expect("the directory of versions");

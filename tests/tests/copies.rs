@@ -1,4 +1,4 @@
-//! A store's data directory is copied, as the deploy guide says, and then both copies are started.
+//! Copies a store's data directory as the deployment guide describes, and then starts both copies.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use tinykv_cluster::{Cluster, Node, http};
 use tokio::time::timeout;
 
-/// How long anything here may take.
+/// Timeout of each step.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The exit code of a process whose data directory may not be used.
+/// The exit code of a process whose data directory is rejected.
 const REFUSED: i32 = 3;
 
 struct Site(Cluster);
 
 impl Site {
-    /// Moves a stopped store's directory as `cp -a` does; the other process must not have one.
+    /// Copies a stopped store's directory with `cp -a`. The destination must not exist yet.
     fn copy(&self, from: usize, to: usize) {
         let (from, to) = (Node::Store(from), Node::Store(to));
         let copied = Command::new("cp")
@@ -25,7 +25,7 @@ impl Site {
         assert!(copied.expect("there is cp").success());
     }
 
-    /// Starts a store and waits until placement has let it in.
+    /// Starts a store and waits until placement has admitted it.
     fn come_back(&mut self, store: usize) {
         self.0.start(Node::Store(store)).expect("started");
         let address = self.0.address(Node::Store(store)).to_owned();
@@ -33,18 +33,18 @@ impl Site {
             let stores: serde_json::Value = serde_json::from_str(stores).expect("JSON");
             let mut stores = stores.as_array().expect("a list").iter();
             stores.any(|store| store["address"] == address.as_str() && store["state"] == "up")
-// The list may still show the process that was killed there.
+// The list may still show the killed process at this address.
 && runtime().block_on(http::get(&address, "/health")).is_ok()
         });
     }
 
-    /// Starts a store that is to be refused.
+    /// Starts a store and asserts that it is rejected.
     fn assert_refused(&mut self, store: usize) {
         self.0.start(Node::Store(store)).expect("started");
         self.assert_ends(store);
     }
 
-    /// Waits for the end of a store that runs on the wrong copy.
+    /// Asserts that a store running on the stale copy exits and reports the reason.
     fn assert_ends(&mut self, store: usize) {
         let node = Node::Store(store);
         let ended = runtime().block_on(async { timeout(LIMIT, self.0.end_of(node)).await });
@@ -68,8 +68,8 @@ fn runtime() -> tokio::runtime::Runtime {
         .expect("a runtime")
 }
 
-/// Three stores that have every region each, and a fourth process without data of its own: the new host
-/// of one of them.
+/// Starts three stores that each hold every region. A fourth process is configured without data, as
+/// the new host for one of them.
 fn site() -> Site {
     let binary = crate::binary();
     let mut site = Site(Cluster::new(binary, 1, 4).expect("a plan"));
@@ -89,7 +89,7 @@ fn of_two_copies_the_one_that_is_started_first_goes_on() {
     }
     site.0.until(&["status"], |_| true);
 
-    // And the other way round: the copy is the one that comes too late.
+    // The reverse case: the original starts first, so the copy is rejected.
     site.0.kill(Node::Store(3)).expect("killed");
     std::fs::remove_dir_all(site.0.data_dir(Node::Store(0))).expect("removed");
     site.copy(3, 0);

@@ -1,11 +1,11 @@
-//! The pages are right about the repository: each id that a comment cites is explained, each file that a
-//! page names exists, each link leads somewhere.
+//! Checks the documentation against the repository: every id cited in a comment is explained, every
+//! file named in a page exists, and every link resolves.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders with sources, all at the top of the repository.
+/// The top-level directories that contain source files.
 const SOURCES: [&str; 5] = ["client", "placement", "proto", "store", "tests"];
 
 /// Pages outside of `docs`.
@@ -16,7 +16,8 @@ const OTHER_PAGES: [&str; 4] = [
     "store/raft/tests/PARITY.md",
 ];
 
-/// The letters that ids begin with: `D4`, `R10`. In comments no other word looks like that.
+/// The letters that ids begin with, as in `D4` and `R10`. No other word in a comment may have this
+/// form.
 const LETTERS: [char; 10] = ['A', 'B', 'C', 'D', 'F', 'K', 'L', 'M', 'P', 'R'];
 
 #[test]
@@ -101,7 +102,8 @@ fn every_page_is_reached_from_the_readme() {
     }
 }
 
-/// The id that a line of docs/guarantees.md explains: in the first cell of a row, or in a heading.
+/// Returns the id that a line of `docs/guarantees.md` explains, from a row's first cell or a
+/// heading.
 fn explained_id(line: &str) -> Option<String> {
     let cell = line.strip_prefix("| ").and_then(|row| row.split_once(" |"));
     let heading = line.strip_prefix("### ").and_then(|it| it.split_once(':'));
@@ -110,7 +112,7 @@ fn explained_id(line: &str) -> Option<String> {
     found.into_iter().find(|id| id == text)
 }
 
-/// The ids in a text. Those of TiKV's protocol have `WIRE` before them.
+/// Returns the ids in a text. Ids of TiKV's protocol are prefixed with `WIRE`.
 fn ids(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut before = "";
@@ -127,7 +129,7 @@ fn ids(text: &str) -> Vec<String> {
     found
 }
 
-/// Targets of links to files and headings, outside of blocks of code.
+/// Returns the targets of links to files and headings, ignoring code blocks.
 fn links(page: &str) -> Vec<String> {
     let text = without_code(page);
     let targets = text.split("](").skip(1);
@@ -138,7 +140,7 @@ fn links(page: &str) -> Vec<String> {
         .collect()
 }
 
-/// What can stand behind `#` in a link to a page: its headings in lower case, with hyphens for spaces
+/// Returns the valid link anchors of a page: its headings in lower case, with hyphens for spaces
 /// and without punctuation.
 fn anchors(page: &str) -> BTreeSet<String> {
     let text = without_code(page);
@@ -153,7 +155,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// The page without blocks of code.
+/// Returns the page without its code blocks.
 fn without_code(page: &str) -> String {
     let mut is_code = false;
     let mut text = String::new();
@@ -174,7 +176,7 @@ fn pages() -> Vec<PathBuf> {
     pages.collect()
 }
 
-/// All files below a folder, but for what is built.
+/// Returns all files under a directory, except build output.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let mut found = Vec::new();
@@ -194,7 +196,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The top of the repository.
+/// Returns the repository root.
 fn top() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     tests.parent().expect("it is in the repository").to_owned()

@@ -1,4 +1,5 @@
-//! Reasons, forecasts, the dashboard, logs and traces, on clusters of real processes.
+//! Tests scheduling explanations, forecasts, the dashboard, logs and traces on clusters of real
+//! processes.
 
 mod advice;
 mod calls;
@@ -24,7 +25,7 @@ fn client(cluster: &Cluster) -> RawClient {
     RawClient::new(&cluster.placements(), Options { deadline: PATIENCE })
 }
 
-/// A command that runs beside the test.
+/// Builds a command that can run concurrently with the test.
 fn ctl(cluster: &Cluster, line: &str) -> Command {
     let mut command = Command::new(cluster.binary());
     command
@@ -37,7 +38,7 @@ fn ctl(cluster: &Cluster, line: &str) -> Command {
     command
 }
 
-/// The size of a test, which the environment may raise.
+/// Returns a test's size from an environment variable, or `default` if it is not set.
 fn size(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |it| it.parse().expect(variable))
 }

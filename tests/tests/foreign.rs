@@ -1,4 +1,4 @@
-//! Clients that people already have, unchanged, against clusters of real processes.
+//! Tests unmodified third-party clients against clusters of real processes.
 
 mod juicefs;
 mod oracle;
@@ -27,19 +27,19 @@ use tinykv_cluster::{Cluster, scenario, skip};
 
 use crate::{binary, within_limit};
 
-/// Names a Python that has the clients: the gate makes one.
+/// Environment variable with the path of a Python that has the clients installed. CI creates one.
 const PYTHON: &str = "TINYKV_TEST_PYTHON";
 
-/// How long splits may take before a test begins.
+/// Timeout for the splits that precede a test.
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Borders of regions within the keys that the tests use; with those of the bootstrap, far more
-/// than eight regions.
+/// Split keys within the tests' key range. With the bootstrap's splits, they yield far more than
+/// eight regions.
 const BORDERS: [&str; 8] = [
     "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",
 ];
 
-/// A cluster with a region from each border to the next.
+/// Starts a cluster that is split at `BORDERS`.
 fn cluster() -> Cluster {
     let planned = Cluster::new(binary(), 1, 3).expect("a plan");
     within_limit(async {
@@ -50,7 +50,7 @@ fn cluster() -> Cluster {
     })
 }
 
-/// The key with a number: numbers from 0 to 199 lie in nine regions.
+/// Returns the key for a number. The numbers 0 to 199 span nine regions.
 fn key(number: u32) -> String {
     format!("k{number:03}")
 }

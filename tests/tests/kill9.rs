@@ -1,4 +1,4 @@
-//! Short runs of what `lab kill9` does at length: real processes, real kills.
+//! Short versions of the `lab kill9` scenarios, which kill real processes.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn no_acknowledged_record_is_lost_while_stores_die_in_turn() {
     let report = within_limit(scenario::rolling(binary(), 6_000, 16, 4));
     assert_eq!(report.kills, 4, "{report:?}");
     assert!(report.acknowledged > 5_000, "{report:?}");
-    // Every write was answered, and all but those of unknown fate were found again.
+    // Every record was verified, and its write was either acknowledged or had an unknown outcome.
     assert_eq!(
         report.acknowledged + report.undetermined,
         report.records as u64,
@@ -22,7 +22,7 @@ fn no_acknowledged_record_is_lost_while_stores_die_in_turn() {
 #[test]
 fn writes_go_on_after_a_leader_store_dies() {
     let times = within_limit(scenario::failover(binary(), 3, 4));
-    // The scenario fails unless every region takes a write; `lab kill9 failover` bounds the time.
+    // The scenario fails unless every region accepts a write; `lab kill9 failover` bounds the time.
     assert!(!times.lost_leader.is_empty(), "no leader was killed");
 }
 

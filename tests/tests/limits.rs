@@ -1,4 +1,4 @@
-//! Processes with too little of what a machine gives them: descriptors, a log, a terminal.
+//! Tests processes that lack a resource: file descriptors, a writable log, or a terminal.
 
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
 
 use crate::{TIME_LIMIT, binary, playground_offset, within_limit};
 
-/// The longest time that clients stay.
+/// Maximum time that the idle clients stay connected.
 const HOLD: Duration = Duration::from_secs(10);
 
 fn check(report: &DescriptorsReport) {
@@ -29,7 +29,7 @@ fn stores_without_a_free_descriptor_lose_nothing() {
     check(&within_limit(used_up));
 }
 
-/// Runs a store that cannot start, and returns what it says.
+/// Runs a store that must fail to start, and returns its error message.
 fn refused(limit: u64, arguments: &[&str]) -> String {
     let dir = tempfile::tempdir().expect("temp dir");
     let script = format!("ulimit -n {limit} && exec \"$0\" \"$@\"");
@@ -54,13 +54,13 @@ fn what_a_store_cannot_do_without_is_named_at_the_start() {
     assert!(sentence.contains("--memory of 32 MiB"), "{sentence}");
 }
 
-/// Ends the playground, which ends its children.
+/// A running playground. Dropping it stops the playground, which stops its children.
 struct Playground(Child);
 
 impl Playground {
     fn stop(&mut self) -> Option<i32> {
         if let Ok(None) = self.0.try_wait() {
-            // SAFETY: the child was not waited for, so its id cannot name another process.
+            // SAFETY: the child has not been reaped, so its id cannot refer to another process.
             unsafe { libc::kill(self.0.id() as libc::pid_t, libc::SIGTERM) };
         }
         self.0.wait().ok()?.code()

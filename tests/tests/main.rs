@@ -1,5 +1,5 @@
-//! Tests on clusters of real processes. They are one program, because each program compiles the
-//! client again and links the whole product.
+//! Tests on clusters of real processes. They form a single binary, because each additional one
+//! would recompile the client and link the whole product.
 
 mod backup;
 mod chaos;
@@ -22,15 +22,15 @@ use std::time::Duration;
 
 use tinykv_cluster::free_ports;
 
-/// A test that has not ended by then has failed.
+/// Timeout of one test.
 const TIME_LIMIT: Duration = Duration::from_secs(180);
 
-/// Returns the program that plays every role, and the command line.
+/// Returns the program that runs every role and the command-line tool.
 fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_role"))
 }
 
-/// Runs `work` to its end, and panics if it fails or exceeds [`TIME_LIMIT`].
+/// Runs `work` to completion, and panics if it fails or exceeds [`TIME_LIMIT`].
 fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

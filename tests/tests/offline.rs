@@ -1,4 +1,5 @@
-//! Data directories of stores that do not run: read, and recovered when others are lost for good.
+//! Tests reading the data directories of stopped stores, and recovering from them when other stores
+//! are permanently lost.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ struct Site {
 }
 
 impl Site {
-    /// Three stores of five run; the others are to replace what gets lost.
+    /// Starts three of five stores. The other two are replacements for lost stores.
     fn start() -> Site {
         let binary = crate::binary();
         let cluster = Cluster::new(binary, 1, 5).expect("a plan");
@@ -20,7 +21,7 @@ impl Site {
         site
     }
 
-    /// Writes records and returns them as an export shows them.
+    /// Writes records and returns their expected export.
     fn fill(&self) -> String {
         let records: String = (0..RECORDS)
             .map(|n| format!("key{n:04}\tvalue {n}\n"))
@@ -30,7 +31,7 @@ impl Site {
         self.cluster.done(&["import", &file.to_string_lossy()]);
         self.cluster.done(&["region", "split", "key0250", "--wait"]);
         self.cluster.done(&["put", "key0250", "after the split"]);
-        // A majority has all of it; the check waits until every replica has.
+        // So far only a majority must have all writes. `check` waits until every replica does.
         self.cluster.done(&["check"]);
         records.replace("value 250\n", "after the split\n")
     }
@@ -41,7 +42,7 @@ impl Site {
     }
 }
 
-/// Every file below a directory with its contents.
+/// Returns every file under a directory, with its contents.
 fn contents(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory") {
@@ -81,7 +82,7 @@ fn a_stopped_store_is_exported_without_being_changed() {
             "the directory has changed"
         );
     }
-    // A log that cannot be read to its end is told, and the rest is there.
+    // A log that cannot be read to its end is reported, and the remaining data is still exported.
     let wal = Path::new(&site.dir(0)).join("engine/wal");
     let end = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0);
     let files = contents(&wal).into_iter();
@@ -129,7 +130,7 @@ fn one_store_of_three_goes_on_when_the_others_are_lost() {
         again.contains("\"recovered\": false"),
         "nothing is left to do: {again}"
     );
-    // Placement has to know that they are gone, or it sends them replicas.
+    // Wait until placement knows that the stores are gone, or it would assign them replicas.
     site.cluster.until(&["store", "list"], |stores| {
         stores.matches("\"disconnected\"").count() == 3
     });

@@ -23,18 +23,19 @@ use tokio::process::Command;
 use tokio::time::{interval, timeout};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_role");
-/// Nothing here is about speed, and other tests share the machine.
+/// A generous timeout, because these tests do not measure speed and share the machine with others.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The password that commands read from standard input.
 const PASSWORD: &str = "correct: hörse";
 
-/// A cluster, with its administrator's certificates and profile beside its logs.
+/// A cluster whose log directory also holds its certificates and the administrator's profile.
 struct Secured {
     cluster: Cluster,
 }
 
 impl Secured {
-    /// No process runs, and none is told of the certificates yet.
+    /// Configures a cluster and creates its certificates. The processes are not yet started or
+    /// configured for TLS.
     async fn planned(members: usize, stores: usize) -> Secured {
         let cluster = Cluster::new(Path::new(PROGRAM), members, stores).expect("a plan");
         let secured = Secured { cluster };
@@ -42,7 +43,8 @@ impl Secured {
         secured
     }
 
-    /// One member and one store with authentication enabled. `reader` and `writer` have `a/`, `other` has `b/`.
+    /// Starts one member and one store with authentication enabled. `reader` and `writer` have
+    /// grants on `a/`, and `other` on `b/`.
     async fn running() -> Secured {
         let mut secured = Secured::planned(1, 1).await;
         for node in secured.cluster.nodes() {

@@ -19,18 +19,19 @@ use tinykv_cluster::{Cluster, scenario};
 
 use crate::TIME_LIMIT;
 
-/// How long splits may take before a test begins.
+/// Timeout for the splits that precede a test.
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a call may take: machines that build and test at the same time are slow.
+/// Timeout of one call. It is generous, because the machine may be building and testing at the same
+/// time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Borders of regions within the keys that the tests use.
+/// Split keys within the tests' key range.
 const BORDERS: [&str; 8] = [
     "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",
 ];
 
-/// Starts a cluster with a region from each border to the next, and does something with a client of it.
+/// Starts a cluster that is split at `BORDERS`, and runs `work` with a client of it.
 fn with_cluster(
     work: impl AsyncFnOnce(&Cluster, TransactionClient) -> Result<(), TransactionError>,
 ) {
@@ -65,12 +66,12 @@ async fn connect(
     TransactionClient::connect(&cluster.placements(), options).await
 }
 
-/// The key with a number: numbers from 0 to 199 lie in nine regions.
+/// Returns the key for a number. The numbers 0 to 199 span nine regions.
 fn key(number: u32) -> String {
     format!("k{number:03}")
 }
 
-/// Waits until placement's clock, by which locks expire, has gone on for so long.
+/// Waits until placement's clock, which determines lock expiry, has advanced by `age`.
 async fn await_age(client: &TransactionClient, age: Duration) -> Result<(), TransactionError> {
     let (begun, mut look) = (
         client.now().await?,

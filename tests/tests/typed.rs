@@ -1,4 +1,4 @@
-//! Types the `tinykv-ctl` commands of the README and the backup page, as they stand there.
+//! Runs the `tinykv-ctl` commands of the README and the backup page verbatim.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,8 @@ fn commands(page: &str) -> Vec<(String, String)> {
     let entries =
         blocks.flat_map(|block| block.split("```").next().unwrap_or_default().split("\n$ "));
     let entries = entries.map(|entry| entry.split_once('\n').unwrap_or((entry, "")));
-    // The test has its own cluster, and the program is built.
+    // Skip the playground and build commands, because the test has its own cluster and a built
+    // program.
     let is_typed = |line: &str| line.contains("tinykv-ctl ") && !line.contains("playground");
     let typed = entries.filter(|(line, _)| is_typed(line));
     typed
@@ -37,7 +38,8 @@ fn the_commands_of_the_readme_and_the_backup_page_work() {
     let backups = cluster.log_dir().join("backups");
 
     let mut all = [commands("README.md"), commands("docs/backup.md")].concat();
-    // Their ports are fixed. The guide of the module `security` types them in a network namespace.
+    // Skip the clone commands, which use fixed ports. The guide test in `security` runs them in a
+    // network namespace.
     all.retain(|(line, _)| !line.contains(" clone "));
     assert!(all.len() >= 12, "{all:?}");
     for (line, shown) in all {

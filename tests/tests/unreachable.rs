@@ -1,16 +1,17 @@
-//! A store that runs and that no other store can reach, as after a typing error in its address.
+//! Tests a running store that no other store can reach, for example because of a typo in its
+//! address.
 
 use serde_json::Value;
 use tinykv_cluster::{Cluster, Node, free_ports};
 
-/// What `store list` tells of the store with this address, if it is there.
+/// Returns the `store list` entry of the store with this address, if there is one.
 fn at<'a>(stores: &'a Value, address: &str) -> Option<&'a Value> {
     let mut stores = stores.as_array()?.iter();
     stores.find(|store| store["address"] == address)
 }
 
-/// A whole cluster of a placement member and the first three stores, which have a replica of every
-/// region; others are planned.
+/// Starts a placement member and the first three stores, which each hold every region. The
+/// remaining stores are configured but not started.
 fn started(stores: usize) -> Cluster {
     let binary = crate::binary();
     let mut cluster = Cluster::new(binary, 1, stores).expect("a plan");
@@ -19,8 +20,8 @@ fn started(stores: usize) -> Cluster {
     cluster
 }
 
-/// Starts a store that tells others an address where nobody listens, and one more, which takes its
-/// regions.
+/// Starts `lost` with an advertised address that is unreachable, and checks that it can be drained.
+/// `another` is started to take over its regions.
 fn is_drained(mut cluster: Cluster, lost: Node, another: Node) {
     let nobody = format!("127.0.0.1:{}", free_ports(1).expect("a port")[0]);
     let name = "TINYKV_ADVERTISE_ADDR".to_owned();

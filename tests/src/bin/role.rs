@@ -1,4 +1,4 @@
-//! Plays any role of a cluster, and the command line: what the tests start as child processes.
+//! The program that the tests spawn. It runs any role of a cluster, and the command-line tool.
 
 use std::process::ExitCode;
 

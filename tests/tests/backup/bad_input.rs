@@ -1,4 +1,4 @@
-//! Each mistake gets a sentence, and nothing is restored.
+//! Invalid backup and restore commands produce a clear error and restore nothing.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ async fn wrong_places_and_damaged_backups_are_refused() {
     fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
     cluster.refused("backup create s3://b", "AWS_ROLE_ARN");
     cluster.refused("restore nowhere", "nowhere/TINYKV is missing");
-    // The cursor is a record in the cluster, and no key of the backup.
+    // `SCAN` stores its cursor in the cluster, and the backup must not count it as a key.
     let mut redis = Connection::open(&cluster.resp()[0]).expect("a connection");
     redis.call(&["SCAN", "0"]).expect("a page");
     let made = cluster.json("backup create b --wait");

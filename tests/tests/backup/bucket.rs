@@ -1,4 +1,4 @@
-//! Backups in a bucket that misbehaves: a small stand-in for S3.
+//! Backups to a small mock of S3 that injects failures.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,14 +14,14 @@ use super::{cluster, fill};
 
 const URL: &str = "s3://bucket/path";
 
-/// A bucket that allows no deletes.
+/// A bucket that rejects deletes.
 #[derive(Default)]
 struct Bucket {
     /// The contents of each object, and the year of its upload.
     objects: BTreeMap<String, (Bytes, u32)>,
-    /// Each upload takes a year, so the locks that stay behind have always expired.
+    /// Number of uploads. Each advances the clock by a year, so leftover locks have always expired.
     uploads: u32,
-    /// The next uploads of data that are answered with 503.
+    /// Number of upcoming data uploads to reject with status 503.
     refusals: u32,
 }
 
@@ -42,7 +42,7 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
     std::fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
     fill(&cluster, 1).await;
 
-    // One more than a single request is sent.
+    // This is one more than the number of attempts that a single request gets.
     bucket.lock().expect("no panic").refusals = 8;
     let create = format!("backup create {URL} --wait");
     assert_eq!(cluster.json(&create)["keys"], 500);
@@ -52,7 +52,7 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
         500
     );
 
-    // A schedule that cannot remove old backups is a problem, until it is ended.
+    // A schedule that cannot remove old backups is reported as a problem until it is cancelled.
     cluster.json(&format!("backup schedule {URL} --every 1h --keep 1"));
     cluster.until(&["backup", "schedule"], |it| it.contains("older ones stay"));
     for command in ["status", "doctor"] {

@@ -1,4 +1,5 @@
-//! Killed processes and a full disk leave a whole backup or none, and the next try continues (B1).
+//! After a killed process or a full disk, a backup is either complete or absent, and the next
+//! attempt resumes it (B1).
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ async fn each_process_is_killed_during_a_backup() {
         cluster.kill(node).expect("killed");
         cluster.start(node).expect("started");
         scenario::wait(&mut cluster).await.expect("whole again");
-        // It is refused while the first one goes on.
+        // The command is rejected while the first backup is in progress.
         cluster.until(&["backup", "create", "b", "--wait"], |_| true);
         assert_eq!(cluster.json("restore b --dry-run")["equal"], 500);
     }

@@ -1,4 +1,4 @@
-//! A restore without `--yes` replaces nothing that is written after it has counted.
+//! A restore without `--yes` does not overwrite keys that are written after its counting pass.
 
 use tinykv_backup::{Cluster, Pass, Place, Restore};
 use tinykv_client::Bytes;

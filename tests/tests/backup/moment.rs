@@ -1,4 +1,4 @@
-//! Backups with `--one-moment` and clones show one moment of a cluster that is being written (B3).
+//! Clones and `--one-moment` backups capture a consistent snapshot of a cluster under writes (B3).
 
 use tinykv_client::{RawClient, TransactionClient, TransactionOptions, WriteBatch};
 use tinykv_cluster::Cluster;
@@ -6,7 +6,8 @@ use tokio::task::JoinSet;
 
 use super::{PATIENCE, client, cluster, files, fill};
 
-/// Each writer counts up in five regions: one key after the other, in one batch, or in one transaction.
+/// Starts writers that each increment keys in five regions: sequentially, in one batch, or in one
+/// transaction.
 async fn write(cluster: &Cluster) -> JoinSet<()> {
     let mut writers = JoinSet::new();
     let (one, other) = (client(&cluster.placements()), client(&cluster.placements()));
@@ -14,7 +15,7 @@ async fn write(cluster: &Cluster) -> JoinSet<()> {
     writers.spawn(async move {
         for count in 1..u64::MAX {
             for key in keys("", "chain") {
-                // A late copy of the call changes nothing.
+                // Compare-and-swap makes a delayed duplicate of the call harmless.
                 let before = (count > 1).then(|| (count - 1).to_string().into());
                 while one
                     .compare_and_swap(key.clone(), before.clone(), count.to_string())

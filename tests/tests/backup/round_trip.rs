@@ -1,4 +1,4 @@
-//! The ordinary life of backups.
+//! The normal life cycle of backups.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
     assert_eq!(files(&cluster, "b/data").len(), 5);
 }
 
-/// `tests/compat/backups` has a sample of each format. It is never made anew.
+/// `tests/compat/backups` has a sample of each format. The samples are never regenerated.
 #[tokio::test]
 async fn the_sample_of_format_1_restores() {
     let cluster = cluster(1).await;

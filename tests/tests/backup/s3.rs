@@ -1,4 +1,4 @@
-//! Backups in a real S3 server: MinIO, named by `TINYKV_TEST_MINIO`.
+//! Backups to a real S3 server, the MinIO program given by `TINYKV_TEST_MINIO`.
 
 use std::fs;
 use std::path::Path;

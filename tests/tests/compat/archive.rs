@@ -1,14 +1,14 @@
-//! Reading what is kept of a version.
+//! Reads the archived samples of a released version.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// Zeros up to this length are written; longer runs become holes, as segments that were reserved
-/// and not used consist of them.
+/// Block size for sparse copying. Shorter runs of zeros are written. Longer runs, which fill unused
+/// preallocated segments, become holes.
 const BLOCK: usize = 64 << 10;
 
-/// The whole content of a compressed file.
+/// Returns the decompressed contents of a file.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     zstd::stream::decode_all(File::open(path)?)
 }

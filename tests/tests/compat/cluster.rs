@@ -1,4 +1,4 @@
-//! The cluster of a released version, killed with -9.
+//! Starts this version on the data of a released version's cluster that was killed with `kill -9`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -35,7 +35,7 @@ async fn opens(version: &Path) -> Result<(), String> {
     has_metrics(&cluster, &metrics).await?;
     compare(&cluster, &expected)?;
 
-    // What the first start has written is read by the second.
+    // Restart, to verify that the data written by the first start is readable.
     cluster.kill_all().map_err(|error| error.to_string())?;
     let cluster = scenario::start(cluster).await?;
     compare(&cluster, &expected)
@@ -96,8 +96,8 @@ fn a_backup_of_every_version_restores() {
     }
 }
 
-/// One process for each data directory, at a free port: where each was reached before does not
-/// matter.
+/// Configures one process per data directory, on a free port. Their previous addresses are
+/// irrelevant.
 fn planned(data: &Path) -> std::io::Result<(Vec<Planned>, Vec<Planned>)> {
     let entries = std::fs::read_dir(data)?.map(|entry| entry.map(|entry| entry.path()));
     let mut dirs = entries.collect::<Result<Vec<_>, _>>()?;
@@ -121,8 +121,8 @@ fn is_placement(dir: &Path) -> bool {
     dir.ends_with("placement-1")
 }
 
-/// Exports everything: the same records in the same order. A later version may tell more of each, such
-/// as when it expires.
+/// Exports all records and checks that they match `expected`, in order. A later version may add
+/// fields, such as the expiry time.
 fn compare(cluster: &Cluster, expected: &[u8]) -> Result<(), String> {
     let file = cluster.log_dir().join("exported");
     let output = Command::new(cluster.binary())
@@ -137,7 +137,7 @@ fn compare(cluster: &Cluster, expected: &[u8]) -> Result<(), String> {
     let is_told = |(expected, found): &(&Record, &Record)| {
         let mut fields = expected.iter();
         fields.all(|(name, value)| match (name.as_str(), found.get(name)) {
-            // An export adds the time that is left to its own clock, so the seconds may vary.
+            // An export adds the remaining TTL to its own clock, so the seconds may vary.
             ("expires_at", Some(other)) => {
                 let minute = |it: &serde_json::Value| Some(it.as_str()?.get(..16)?.to_owned());
                 minute(value) == minute(other)
@@ -165,7 +165,7 @@ fn records(lines: &[u8]) -> Vec<Record> {
     records.expect("one JSON object a line")
 }
 
-/// Every metric listed as `NAME TYPE` is told by some process.
+/// Checks that some process exposes each metric in `listed`, which has one `NAME TYPE` per line.
 async fn has_metrics(cluster: &Cluster, listed: &str) -> Result<(), String> {
     let mut told = String::new();
     for address in cluster.placements().iter().chain(&cluster.stores()) {

@@ -1,4 +1,4 @@
-//! Commands and flags of a released version.
+//! The commands and flags of released versions must still exist.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ fn every_command_and_flag_of_every_version_is_still_there() {
             let usage = lines.next().expect("a usage");
             let flags = lines.next().expect("flags");
             let help = help(command);
-            // What follows the name of the program.
+            // Strips the program name from a usage line.
             let arguments = |usage: &str| {
                 let rest = usage.split_once(' ').map_or("", |(_, rest)| rest);
                 rest.to_owned()
@@ -39,7 +39,7 @@ fn every_command_and_flag_of_every_version_is_still_there() {
     }
 }
 
-/// What a command, listed as `$ tinykv-ROLE … --help`, prints now.
+/// Returns the current output of a command that is listed as `$ tinykv-ROLE … --help`.
 fn help(command: &str) -> String {
     let mut words = command.split(' ').skip(1);
     let mut process = Command::new(binary());
@@ -54,7 +54,7 @@ fn help(command: &str) -> String {
     text
 }
 
-/// What follows the name of a flag where its description begins: `  -u, --placement <ADDRESSES>`.
+/// Returns the text after a flag's name in its help line, such as `-u, --placement <ADDRESSES>`.
 fn after_flag<'a>(help: &'a str, name: &str) -> Option<&'a str> {
     help.lines().find_map(|line| {
         let line = line.strip_prefix("  ")?.trim_start();

@@ -1,4 +1,4 @@
-//! The embedded store of a released version.
+//! Opens the embedded stores written by released versions.
 
 use tinykv_engine::{Direction, Standalone, StandaloneOptions};
 use tinykv_env::OsEnv;
@@ -11,7 +11,7 @@ fn an_embedded_store_of_every_version_opens_whole() {
         let dir = tempfile::tempdir().expect("a directory");
         archive::unpack(&version.join("standalone.tar.zst"), dir.path()).expect("an archive");
         let expected = archive::read(&version.join("standalone.tsv.zst")).expect("its content");
-        // What the first start has written is read by the second.
+        // Open twice, to verify that the data written by the first start is readable.
         for start in 1..=2 {
             let found = content(&dir.path().join("data"));
             let first = found.iter().zip(expected.split_inclusive(|b| *b == b'\n'));
@@ -28,7 +28,7 @@ fn an_embedded_store_of_every_version_opens_whole() {
     }
 }
 
-/// Every key and value, one line each.
+/// Returns all key-value pairs, one line each.
 fn content(dir: &std::path::Path) -> Vec<String> {
     let store = Standalone::open(OsEnv::shared(), dir, StandaloneOptions::small()).expect("opens");
     let scan = store.scan(b"", b"", Direction::Forward).expect("a scan");

@@ -1,11 +1,11 @@
-//! The commands that `status` suggests work in the situation in which it suggests them, and what it and
-//! `region list` show is current.
+//! The commands that `status` suggests must work when they are suggested. The output of `status`
+//! and `region list` must be current.
 
 use tinykv_cluster::{Cluster, Node};
 
 use super::{items, number, planned, until};
 
-/// Waits until `status` has these problems and no others, and runs each command that it suggests.
+/// Waits until `status` reports exactly these problems, and runs each command that it suggests.
 async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
     let mut commands = Vec::new();
     until(&format!("the problems {expected:?}"), async || {
@@ -106,7 +106,7 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
         "have one tag",
     );
 
-    // These keys lie in two regions.
+    // These keys are in two different regions.
     let before = items(&cluster.json("region list")).len();
     cluster.done(&["region", "split", "a", "b", "t", "--wait"]);
     assert_eq!(items(&cluster.json("region list")).len(), before + 3);
@@ -118,7 +118,7 @@ async fn a_shorter_history_takes_effect_at_once() {
     cluster.start_stores(1);
     cluster.done(&["txn", "put", "key", "1"]);
     cluster.done(&["config", "set", "gc_life_ms", "1000"]);
-    // With the default, the next collection would be five minutes away.
+    // With the default setting, the next garbage collection would run in five minutes.
     until("a safe point of the last seconds", async || {
         cluster.ctl(&["txn", "scan", "--ago", "20s"]).status.code() == Some(1)
     })

@@ -1,4 +1,4 @@
-//! Single calls can be followed: by their ids, in traces, by watchers and by `verify`.
+//! Individual calls can be followed through request ids, traces, watchers and `verify`.
 
 use std::process::Stdio;
 
@@ -57,7 +57,7 @@ async fn the_id_in_an_error_leads_to_the_slow_log_and_to_a_trace() {
         planned(1, 1).with_store_arguments(&["--slow-log-ms", "0", "--otlp-endpoint", &address]);
     cluster.start_stores(1);
     cluster.json("put secret hidden");
-    // The store refuses a read from the future.
+    // The store rejects a read at a future timestamp.
     cluster.refused("txn get secret --at 9000000000000000000", "future");
     let error = client(&cluster)
         .increment("secret", 1)

@@ -1,7 +1,8 @@
-//! The dashboard in headless Chromium, under load, from a member that does not lead.
+//! Opens the dashboard of a placement follower in headless Chromium, under load.
 //!
-//! The long form is `TINYKV_TEST_REGIONS=1000 TINYKV_TEST_SECONDS=60 TINYKV_TEST_PICTURES=DIR`: it prints the first
-//! paint and the cost of an open page, and keeps the screenshots.
+//! For the long variant, set `TINYKV_TEST_REGIONS=1000 TINYKV_TEST_SECONDS=60
+//! TINYKV_TEST_PICTURES=DIR`. It prints the time to first paint and the cost of an open page, and
+//! keeps the screenshots.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -110,14 +111,14 @@ async fn percent_of_a_core(cluster: &Cluster) -> f64 {
             .sum::<Duration>()
     };
     let time = Duration::from_secs(size("TINYKV_TEST_SECONDS", 1));
-    // Leaders are balanced meanwhile.
+    // Allow time for leader balancing before measuring.
     sleep(time / 2).await;
     let before = cpu();
     sleep(time).await;
     100.0 * (cpu() - before).div_duration_f64(time)
 }
 
-/// Writes to a hot spot and to a place that wanders, and reads everywhere.
+/// Writes to a fixed hot spot and to a moving one, and reads from the whole key space.
 async fn load(client: RawClient, keys: Vec<String>, seed: u64) {
     let (mut random, mut pace, began) = (
         Prng::new(seed),

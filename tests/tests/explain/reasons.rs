@@ -1,4 +1,5 @@
-//! Every operator has its reasons, and a forecast comes true. `TINYKV_TEST_KEYS=10000000` is the long form.
+//! Every operator has an explanation, and forecasts match the actual outcome. For the long variant,
+//! set `TINYKV_TEST_KEYS=10000000`.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ async fn keys_load_a_store_joins_and_another_is_drained() {
     cluster.start(Node::Store(3)).expect("started");
     loader.join_all().await;
     cluster.start_stores(4);
-    // The forecast does not know how load will fade.
+    // Disable hot-region scheduling, because the forecast cannot predict how load decays.
     cluster.json("config set hot_limit 0");
     until("at rest", async || {
         cluster.json("simulate set hot_limit 0")["operators"] == 0
@@ -57,7 +58,7 @@ async fn keys_load_a_store_joins_and_another_is_drained() {
     })
     .await;
 
-    // The forecast rests on the sizes that the leaders have reported.
+    // The forecast depends on the sizes that the leaders have reported.
     until("sizes are reported", async || {
         let regions = cluster.json("region list");
         let counts = items(&regions).iter().map(|it| &it["approximate_keys"]);
@@ -135,7 +136,8 @@ async fn a_repair_that_no_store_can_take_is_explained() {
     .await;
 }
 
-/// Checks that each operator names its rule, and that each choice has a winner and a verdict on the others.
+/// Checks that each operator names its rule, and that each choice has a winner and a verdict for
+/// every other candidate.
 fn explain_all(cluster: &Cluster) -> Vec<Value> {
     let explain = |operator: &Value| {
         let decision =
@@ -157,7 +159,7 @@ fn explain_all(cluster: &Cluster) -> Vec<Value> {
                 number(&chosen["before"]) + 1,
                 "{decision:#}"
             );
-            // A store that joined between the plan and the operator holds nothing, and was not judged.
+            // A store that joined after the planning step is empty and has no verdict.
             assert!(
                 candidates
                     .iter()

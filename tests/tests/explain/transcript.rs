@@ -1,12 +1,13 @@
-//! Types `transcript.txt`: every command as a table, as JSON, and refused. `UPDATE_TRANSCRIPT=1` records it anew.
+//! Replays `transcript.txt`, which runs every command with table output, with JSON output, and with
+//! an error. `UPDATE_TRANSCRIPT=1` records it again.
 //!
 //! | line | meaning |
 //! | --- | --- |
-//! | `$ COMMAND` | followed by its first line, or by the fields of its JSON, or by `!` and its refusal; `#` is a number |
-//! | `% COMMAND` | the same for a command that goes on; it is ended after it has printed that |
-//! | `& COMMAND` | the same for one that depends on the reports of stores; it is repeated until it prints that |
+//! | `$ COMMAND` | followed by its first output line, its JSON fields, or `!` and its error; `#` matches a number |
+//! | `% COMMAND` | like `$`, for a long-running command, which is stopped after that output |
+//! | `& COMMAND` | like `$`, for a command that depends on store reports; repeated until the output matches |
 //! | `~ COMMAND` | repeated until it succeeds |
-//! | `= @NAME POINTER COMMAND` | names a value of its JSON |
+//! | `= @NAME POINTER COMMAND` | binds `@NAME` to a value in the command's JSON output |
 //! | `+ N` | starts a store |
 //! | `* pause`, `* resume` | pauses or resumes the stores, so that an operator stays running |
 
@@ -44,7 +45,7 @@ async fn each_command_prints_what_the_transcript_says() {
     );
     let is_update = std::env::var_os("UPDATE_TRANSCRIPT").is_some();
     let mut names = vec![("@offset", crate::playground_offset().to_string())];
-    // Members that never start.
+    // Ports for members that are never started.
     let ports = tinykv_cluster::free_ports(2).expect("ports");
     names.extend([
         ("@second", ports[0].to_string()),
@@ -185,7 +186,7 @@ async fn run(cluster: &Cluster, line: &str, sign: &str) -> String {
             () = read => {}
             () = until("writes for a watcher", async || !succeeds(cluster, "put watched value").await) => {}
         }
-        // SAFETY: the child was not waited for, so its id cannot name another process.
+        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
         unsafe {
             libc::kill(
                 child.id().expect("not waited for").cast_signed(),
@@ -225,7 +226,7 @@ fn fields(json: &Value) -> String {
     }
 }
 
-/// Without what differs between runs: words with digits, units, the widths of columns.
+/// Normalizes the parts that vary between runs: words with digits, units, and column widths.
 fn general(text: &str) -> String {
     let is_number = |word: &str| {
         word.contains(|it: char| it.is_ascii_digit())

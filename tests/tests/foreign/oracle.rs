@@ -1,7 +1,8 @@
-//! Random commands go to a store and to Debian's `redis-server`, and both answer the same.
+//! Sends random commands to a store and to Debian's `redis-server`, and checks that the replies
+//! match.
 //!
-//! What differs on purpose is left out of the commands: times as the clocks say them, sums with more
-//! places than are counted, keys without a byte, the sizes of values in memory.
+//! The commands avoid the intentional differences: exact clock readings, sums that exceed the
+//! supported precision, empty keys, and the in-memory sizes of values.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -11,13 +12,13 @@ use tinykv_cluster::resp::{Answer, Connection, command};
 
 use super::{cluster, skip};
 
-/// Commands compared in one run of the test; `TINYKV_ORACLE_COMMANDS` sets another number.
+/// Default number of commands to compare. `TINYKV_ORACLE_COMMANDS` overrides it.
 const COMMANDS: u64 = 20_000;
 
-/// Commands sent before their answers are read.
+/// Number of commands sent before their replies are read.
 const AT_ONCE: usize = 50;
 
-/// A Redis of its own, in a directory of its own.
+/// A private Redis server in a temporary directory.
 struct Oracle {
     process: Child,
     dir: PathBuf,
@@ -25,7 +26,7 @@ struct Oracle {
 }
 
 impl Oracle {
-    /// Starts one on a free port; none if there is no `redis-server`.
+    /// Starts a server on a free port. Returns `None` if `redis-server` is not installed.
     fn start() -> Option<Oracle> {
         let probe = Command::new("redis-server").arg("--version").output();
         if !probe.is_ok_and(|output| output.status.success()) {
@@ -76,14 +77,14 @@ impl Oracle {
 
 impl Drop for Oracle {
     fn drop(&mut self) {
-        // It may have ended already, and the directory is a temporary one.
+        // Errors are harmless: the process may have exited already, and the directory is temporary.
         let _ = self.process.kill();
         let _ = self.process.wait();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Draws commands: the same seed, the same commands.
+/// A random command generator, deterministic for a given seed.
 struct Draw(u64);
 
 impl Draw {
@@ -99,13 +100,13 @@ impl Draw {
         words[self.next(words.len())]
     }
 
-    /// A word for a place in a template.
+    /// Returns a random word for a template's placeholder.
     fn word(&mut self, place: &str) -> String {
         match place {
             "KEY" => self
                 .of(&["k020a", "k020b", "k020c", "k020d", "k020e"])
                 .to_owned(),
-            // Keys of other regions, for commands that may reach over several.
+            // Includes keys in other regions, for commands that may span regions.
             "ANY" => self
                 .of(&["k020a", "k045", "k065", "k120", "k165", "z"])
                 .to_owned(),
@@ -142,13 +143,14 @@ impl Draw {
                 .of(&["0.5", "-1.25", "3", "1e2", "x", "", "2.0", "-0.75"])
                 .to_owned(),
             "OFFSET" => self.of(&["0", "1", "5", "12", "-1", "x"]).to_owned(),
-            // Far from now, so that both clocks agree about what is over.
+            // These times are far from the present, so that both servers agree on which keys have
+            // expired.
             "SECONDS" => self
                 .of(&["1000", "2000", "5000", "0", "-5", "x"])
                 .to_owned(),
             "MILLIS" => self.of(&["4000000", "5000000", "0", "-5", "x"]).to_owned(),
             "LATER" => self.of(&["4000000000", "4100000000"]).to_owned(),
-            // Sums with halves and quarters are exact for both.
+            // Sums of halves and quarters are exact on both servers.
             "DECIMAL" => "k020f".to_owned(),
             "MOMENT" => self
                 .of(&[
@@ -173,10 +175,11 @@ impl Draw {
     fn command(&mut self) -> Vec<String> {
         let template = self.of(TEMPLATES);
         let mut words: Vec<String> = template.split(' ').map(|it| self.word(it)).collect();
-        // Now and then one word too few or too many.
+        // Occasionally drop or add a word.
         match self.next(60) {
             0 if words.len() > 1 => drop(words.pop()),
-            // Perhaps taken for a key, so it lies where the others do.
+            // The extra word may be parsed as a key, so it must be in the same region as the
+            // others.
             1 => words.push(self.word("KEY")),
             _ => {}
         }
@@ -184,7 +187,7 @@ impl Draw {
     }
 }
 
-/// Words in capitals that [`Draw::word`] knows are drawn.
+/// Command templates. [`Draw::word`] replaces the upper-case placeholders that it recognizes.
 const TEMPLATES: &[&str] = &[
     "SET KEY VALUE",
     "SET KEY VALUE NXXX",
@@ -274,12 +277,12 @@ const TEMPLATES: &[&str] = &[
     "CONFIG GET appendonly1",
 ];
 
-/// Commands that may not be part of a transaction here, but are in Redis.
+/// Commands that Redis allows in a transaction and TinyKV does not.
 const NOT_QUEUED: [&str; 9] = [
     "KEYS", "MSETNX", "LCS", "OBJECT", "SELECT", "AUTH", "COMMAND", "CLIENT", "CONFIG",
 ];
 
-/// Whether two answers are the same, but for what the clocks say and the order of keys.
+/// Returns whether two replies are equal, ignoring clock differences and the order of keys.
 fn is_same(words: &[String], ours: &Answer, theirs: &Answer) -> bool {
     match (words[0].as_str(), ours, theirs) {
         ("KEYS", Answer::Array(ours), Answer::Array(theirs)) => {
@@ -290,7 +293,7 @@ fn is_same(words: &[String], ours: &Answer, theirs: &Answer) -> bool {
             };
             sorted(ours) == sorted(theirs)
         }
-        // A second may have passed, in a transaction too.
+        // A second may have passed between the two executions, even within a transaction.
         (_, Answer::Integer(ours), Answer::Integer(theirs)) => {
             ours == theirs || (*ours > 500 && (ours - theirs).abs() <= relative(*ours))
         }
@@ -302,7 +305,7 @@ fn is_same(words: &[String], ours: &Answer, theirs: &Answer) -> bool {
     }
 }
 
-/// How far a number that comes from a clock may be off: 5 s, in seconds or milliseconds.
+/// Returns the tolerance for a clock-derived number: 5 s, expressed in seconds or milliseconds.
 fn relative(number: i64) -> i64 {
     match number {
         1_000_000_000_000.. => 5_000,
@@ -347,7 +350,8 @@ fn compare(
                 true => vec!["MULTI".to_owned()],
                 false => draw.command(),
             };
-            // A watched key that gets the value it has is unchanged here, and changed for Redis.
+            // Setting a watched key to its current value counts as a change in Redis, but not in
+            // TinyKV.
             must_begin = words[0] == "WATCH" && !is_queueing;
             match words[0].as_str() {
                 "MULTI" if words.len() == 1 => is_queueing = true,
@@ -377,7 +381,8 @@ fn compare(
     Ok(compared)
 }
 
-/// Whether a command is part of a transaction here as well: its keys all lie in one region.
+/// Returns whether a command may be queued in a transaction: it is supported there, and all its
+/// keys are in one region.
 fn may_be_queued(name: &str, words: &[String]) -> bool {
     let lies_there = |word: &String| word.starts_with("k020");
     match name {

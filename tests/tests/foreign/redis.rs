@@ -1,4 +1,4 @@
-//! `redis-cli` and `redis-benchmark`, as the distribution has them.
+//! Tests the distribution's unmodified `redis-cli` and `redis-benchmark`.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use tinykv_cluster::Cluster;
 
 use super::{cluster, key, skip};
 
-/// Whether a program is there.
+/// Returns whether a program is installed, and reports a skip if it is not.
 fn is_there(program: &str) -> bool {
     let probe = Command::new(program).arg("--version").output();
     let there = probe.is_ok_and(|output| output.status.success());
@@ -17,7 +17,7 @@ fn is_there(program: &str) -> bool {
     there
 }
 
-/// What a program prints for arguments and, perhaps, a text on its standard input.
+/// Runs a program with `input` on its standard input, and returns its output.
 fn run(program: &str, address: &str, arguments: &[&str], input: &str) -> String {
     let (host, port) = address.rsplit_once(':').expect("host:port");
     let mut child = Command::new(program)
@@ -55,7 +55,7 @@ fn redis_cli_works_on_any_store() {
     let cluster = cluster();
     let servers = cluster.resp();
     for (number, server) in servers.iter().enumerate() {
-        // Every store is asked for keys of every region, led wherever they are.
+        // Send every store keys from all regions, regardless of where their leaders are.
         for at in (0..200).step_by(20) {
             let (key, value) = (key(at), format!("{number} of {at}"));
             assert_eq!(cli(server, &["SET", &key, &value]), "OK");
@@ -81,7 +81,7 @@ fn redis_cli_works_on_any_store() {
     assert_eq!(cli(server, &["DBSIZE"]), "11");
     assert!(cli(server, &["GET"]).contains("ERR wrong number of arguments for 'get' command"));
     assert!(cli(server, &["INCR", "k000"]).contains("ERR value is not an integer"));
-    // A session as people have them: it asks for COMMAND DOCS before the first prompt.
+    // An interactive session, which sends `COMMAND DOCS` before the first prompt.
     let session = run(
         "redis-cli",
         server,

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::{cluster, skip};
 
-/// Names a directory with a Go module that requires the client.
+/// Environment variable with the directory of a Go module that requires the client.
 const MODULE: &str = "TINYKV_TEST_GO_MODULE";
 
 #[test]

@@ -1,10 +1,11 @@
-//! The clients for Node.js as npm has them: ioredis, node-redis and valkey-glide.
+//! Tests the unmodified Node.js clients from npm: ioredis, node-redis and valkey-glide.
 
 use std::process::Command;
 
 use super::{cluster, skip};
 
-/// Names a directory `node_modules` that has the clients: the gate makes one.
+/// Environment variable with the path of a `node_modules` directory that has the clients. CI
+/// creates one.
 const MODULES: &str = "TINYKV_TEST_NODE_MODULES";
 
 #[test]

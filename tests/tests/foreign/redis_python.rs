@@ -1,4 +1,4 @@
-//! `redis` 8.2.1, the client for Python, as it comes from PyPI.
+//! Tests the unmodified Python client `redis` 8.2.1 from PyPI.
 
 use std::process::Command;
 

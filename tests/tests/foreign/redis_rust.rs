@@ -1,10 +1,11 @@
-//! `redis` for Rust with the pool `deadpool-redis`: a program of its own, in the folder beside this file.
+//! Tests the Rust crate `redis` with the pool `deadpool-redis`, through a separate program in the
+//! directory next to this file.
 
 use std::process::Command;
 
 use super::{cluster, skip};
 
-/// Names the built program: the gate builds it.
+/// Environment variable with the path of the compiled program, which CI builds.
 const PROGRAM: &str = "TINYKV_TEST_REDIS_RUST";
 
 #[test]

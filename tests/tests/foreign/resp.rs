@@ -1,4 +1,4 @@
-//! The RESP servers of a cluster, byte by byte: needs no program but ours.
+//! Tests a cluster's RESP servers at the byte level, without any third-party program.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,7 +31,7 @@ fn any_store_serves_any_key() {
     refusals(|| open(0)).unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
 }
 
-/// Servers that were never used before find all regions, since their stores know them.
+/// Servers that have never been used still find all regions, because their stores know them.
 #[test]
 fn all_keys_are_served_at_any_server_without_placement() {
     let mut cluster = cluster();
@@ -50,12 +50,12 @@ fn all_keys_are_served_at_any_server_without_placement() {
                 assert_eq!(server.call(&["APPEND", &key, ""])?, Answer::Integer(3));
             }
         }
-        // Leaders die, others are elected, and a server finds them.
+        // The server finds the new leaders after the old ones are killed.
         cluster.kill(Node::Store(0))?;
         let mut server = Connection::open(&addresses[2])?;
         for number in 0..200 {
             let set = ["SET", &key(number), "new"];
-            // Nobody knows what became of a command that was on its way to the killed store.
+            // A command that was in flight to the killed store has an unknown outcome.
             let answer = match server.call(&set)? {
                 Answer::Error(error) if error.starts_with("UNDETERMINED") => server.call(&set)?,
                 answer => answer,
@@ -98,7 +98,7 @@ fn strings(servers: &mut [Connection]) -> io::Result<()> {
     assert_eq!(servers[1].call(&["SETNX", "m3", "x"])?, Answer::Integer(1));
     let all = ["DEL", "m1", "m2", "m3", "m1", "none"];
     assert_eq!(servers[2].call(&all)?, Answer::Integer(3));
-    // A value of the greatest length, and one that does not fit behind it.
+    // A value of the maximum length is accepted, but appending to it fails.
     let long = "v".repeat(8 << 20);
     assert_eq!(servers[0].call(&["SET", "long", &long])?, Answer::ok());
     assert_eq!(
@@ -200,7 +200,7 @@ fn scans(servers: &mut [Connection]) -> io::Result<()> {
         (next.as_str(), keys),
         ("0", vec![Answer::bulk("k105"), Answer::bulk("k115")])
     );
-    // Any store goes on where another one has stopped.
+    // Any store can continue a scan from another store's cursor.
     let (given, _) = page(&mut servers[0], &["SCAN", "0"])?;
     for server in servers.iter_mut() {
         let (_, keys) = page(server, &["SCAN", &given, "COUNT", "1"])?;
@@ -247,7 +247,7 @@ fn telnet(server: &mut Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// A transaction counts as a whole, or, with keys of two regions, not at all.
+/// Checks `MULTI`, `EXEC` and `DISCARD`, with keys in one region and in two.
 fn transactions(server: &mut Connection) -> io::Result<()> {
     let queued = || Answer::Simple("QUEUED".to_owned());
     server.send(
@@ -295,7 +295,8 @@ fn transactions(server: &mut Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// Whoever writes between `WATCH` and `EXEC` wins, also if it only touches the expiry.
+/// Checks that a write between `WATCH` and `EXEC` aborts the transaction, even if it only changes
+/// the expiry.
 fn watches(servers: &mut [Connection]) -> io::Result<()> {
     let [first, second, ..] = servers else {
         return Err(io::Error::other("two servers"));
@@ -343,7 +344,7 @@ fn newer_protocol(server: &mut Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// What cannot be understood ends the connection, and only that one.
+/// Checks that a protocol error closes the offending connection and no other.
 fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
     let mut other = open();
     for (bytes, words) in [
@@ -363,7 +364,7 @@ fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
     let mut leaving = open();
     assert_eq!(leaving.call(&["QUIT"])?, Answer::ok());
     assert!(leaving.is_closed()?);
-    // A value that is too long is refused, and the connection goes on.
+    // An oversized value is rejected, and the connection stays open.
     let long = "v".repeat((8 << 20) + 1);
     let answer = other.call(&["SET", "long", &long])?;
     assert!(
@@ -399,8 +400,8 @@ fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// A store dies while another one's server is asked: every answer says what became of the command,
-/// the order holds, and the connection goes on (K7).
+/// Kills a store while another store's server is in use. Every reply must state its command's
+/// outcome, replies must stay in order, and the connection must stay open (K7).
 #[test]
 fn a_server_tells_what_it_does_not_know_and_stays_open() {
     let mut cluster = cluster();
@@ -440,7 +441,7 @@ fn a_server_tells_what_it_does_not_know_and_stays_open() {
 
 #[test]
 fn a_client_may_write_a_long_pipeline_before_it_reads() {
-    // Both directions take far more than the buffers of the kernel.
+    // Requests and replies both far exceed the kernel's socket buffers.
     const COUNT: usize = 4_000;
     let (cluster, word) = (cluster(), "w".repeat(8_000));
     let echo = command(&[b"ECHO", word.as_bytes()]);
@@ -450,7 +451,8 @@ fn a_client_may_write_a_long_pipeline_before_it_reads() {
         for _ in 0..COUNT {
             assert_eq!(server.read()?, Answer::bulk(&word));
         }
-        // Past the limit the store drops the rest, and says so after the answers that it has.
+        // Past the limit, the store discards further commands and sends an error after the pending
+        // replies.
         for _ in 0..5 {
             server.send(&echo.repeat(COUNT))?;
         }

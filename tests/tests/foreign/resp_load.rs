@@ -1,5 +1,5 @@
-//! What many clients of Redis's protocol do to a store and to each other; `lab redis` does the
-//! same at full size.
+//! Tests the effect of many Redis protocol clients on a store and on each other. `lab redis` runs
+//! the same scenarios at full size.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tinykv_cluster::scenario::{connections, slow_readers, transactions};
 
 use super::{binary, within_limit};
 
-/// Of 300 MiB for ten thousand connections.
+/// The memory budget per connection: 300 MiB for ten thousand connections.
 const CONNECTION_BYTES_MAX: f64 = (300 << 20) as f64 / 10_000.0;
 
 #[test]

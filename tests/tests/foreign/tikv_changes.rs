@@ -42,7 +42,7 @@ async fn bank(placements: &[String]) -> Result<(), Box<dyn Error>> {
             let mut transaction = client.begin_with_options(way(teller)).await?;
             match transfer(&mut transaction, from, to).await {
                 Ok(()) => committed += 1,
-                // Its locks are left to `cleanup_locks` if this fails, too.
+                // If the rollback also fails, `cleanup_locks` removes the locks.
                 Err(_) => drop(transaction.rollback().await),
             }
         }

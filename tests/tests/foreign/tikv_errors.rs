@@ -1,4 +1,4 @@
-//! `tikv-client` 0.4 gets the whole result of a call, a visible error, or "undetermined".
+//! Every call of `tikv-client` 0.4 yields a complete result, a visible error, or "undetermined".
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn long_scan(client: &TransactionClient) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads and writes below the safe point.
+/// Checks that reads and writes below the safe point are rejected.
 async fn refused_reads(client: &TransactionClient) -> Result<(), Error> {
     let old = client.current_timestamp().await?;
     let mut late = client.begin_with_options(optimistic()).await?;
@@ -94,7 +94,8 @@ async fn refused_reads(client: &TransactionClient) -> Result<(), Error> {
 fn a_write_that_may_take_effect_is_undetermined() {
     let mut cluster = cluster();
     within_limit(async {
-        // A write is refused for certain if the leader steps down before it arrives, so this may take rounds.
+        // This may take several rounds, because a write is definitely rejected if the leader steps
+        // down before it arrives.
         let mut is_seen = [false; 5];
         for round in 0.. {
             let errors = writes_without_majority(&mut cluster, round).await?;
@@ -109,7 +110,8 @@ fn a_write_that_may_take_effect_is_undetermined() {
     });
 }
 
-/// Writes in every way while only the leader of the keys runs. Returns the errors.
+/// Attempts every kind of write while the keys' leader is the only running store. Returns the
+/// errors.
 async fn writes_without_majority(cluster: &mut Cluster, round: u32) -> Result<[String; 5], String> {
     let whole = scenario::wait(cluster).await?;
     let (raw, client) = connect(cluster, Duration::from_secs(3)).await;

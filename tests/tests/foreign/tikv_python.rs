@@ -1,4 +1,5 @@
-//! `tikv_python` 0.1.1, a client in pure Python, and the wheel `tikv-client` 0.0.4, as they come from PyPI.
+//! Tests two unmodified clients from PyPI: the pure-Python `tikv_python` 0.1.1 and the wheel
+//! `tikv-client` 0.0.4.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! `tikv-client` 0.4, TiKV's client for Rust, as it comes from crates.io.
+//! Tests TiKV's unmodified Rust client, `tikv-client` 0.4 from crates.io.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const KEYS: u32 = 200;
 fn its_raw_calls_work_over_many_regions() {
     let cluster = cluster();
     within_limit(async {
-        // Its own patience is two seconds, which a machine under load may need for one fsync.
+        // The client's default timeout is two seconds, which one fsync can take on a loaded
+        // machine.
         let config = Config::default().with_timeout(Duration::from_secs(30));
         let client = RawClient::new_with_config(cluster.placements(), config).await;
         let client = client.map_err(|error| error.to_string())?;
@@ -36,7 +37,7 @@ async fn every_call(client: &RawClient) -> Result<(), tikv_client::Error> {
     let keys = client.scan_keys(middle.clone(), 100).await?;
     let expected: Vec<tikv_client::Key> = (35..45).map(|number| key(number).into()).collect();
     assert_eq!(keys, expected);
-    // This client puts the regions of a reverse scan in the wrong order: one region alone.
+    // Scan only one region, because this client orders the regions of a reverse scan incorrectly.
     let one_region: BoundRange = (key(20)..key(40)).into();
     let mut backwards = client.scan_reverse(one_region, 5).await?;
     backwards.reverse();
@@ -60,7 +61,7 @@ async fn one_key(client: &RawClient) -> Result<(), tikv_client::Error> {
     assert_eq!(client.get("k100".to_owned()).await?, Some(b"two".to_vec()));
     client.delete("k100".to_owned()).await?;
     assert_eq!(client.get("k100".to_owned()).await?, None);
-    // About the longest that it takes unless told otherwise.
+    // This is close to the largest value that the client accepts by default.
     let long = vec![7; 4_000_000];
     client.put("k199".to_owned(), long.clone()).await?;
     assert_eq!(client.get("k199".to_owned()).await?, Some(long));

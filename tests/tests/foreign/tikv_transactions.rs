@@ -1,4 +1,5 @@
-//! Transactions of `tikv-client` 0.4, in each way that it knows to commit, TiKV's client for Rust, as it comes from crates.io.
+//! Tests transactions in every commit mode of TiKV's unmodified Rust client, `tikv-client` 0.4 from
+//! crates.io.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tikv_client::{
 
 use super::{cluster, key, within_limit};
 
-/// Accounts, in many regions, and what each has in the beginning.
+/// The number of accounts, which span many regions, and the initial balance of each, respectively.
 pub(super) const ACCOUNTS: u32 = 200;
 pub(super) const BALANCE: i64 = 100;
 
@@ -43,7 +44,7 @@ async fn bank(client: &TransactionClient) -> Result<(), Error> {
 
     let (total, found) = total(client).await?;
     assert_eq!((total, found), (i64::from(ACCOUNTS) * BALANCE, ACCOUNTS));
-    // What was there before is still there for those who ask for it.
+    // An older snapshot still shows the initial balances.
     let mut old = client.snapshot(before, TransactionOptions::new_optimistic());
     for account in [0, 70, 199] {
         let balance = old.get(key(account)).await?;
@@ -53,8 +54,8 @@ async fn bank(client: &TransactionClient) -> Result<(), Error> {
     conflicts(client).await
 }
 
-/// Two transactions of different regions wait for each other. The younger one is told so and gives up, and the older
-/// one gets its key.
+/// Deadlocks two transactions across regions. The younger one receives a deadlock error and rolls
+/// back, and the older one acquires its lock.
 async fn deadlock(client: &TransactionClient) -> Result<(), Error> {
     let pessimistic = || TransactionOptions::new_pessimistic().drop_check(CheckLevel::Warn);
     let mut older = client.begin_with_options(pessimistic()).await?;
@@ -73,7 +74,8 @@ async fn deadlock(client: &TransactionClient) -> Result<(), Error> {
     older.rollback().await
 }
 
-/// Two tellers each commit in two phases, asynchronously, in one phase if they can, and pessimistically.
+/// Returns a teller's commit mode. The tellers cycle through two-phase, async, one-phase (where
+/// possible) and pessimistic commits.
 pub(super) fn way(teller: u32) -> TransactionOptions {
     let way = match teller % 4 {
         0 => TransactionOptions::new_optimistic(),
@@ -84,17 +86,17 @@ pub(super) fn way(teller: u32) -> TransactionOptions {
     way.drop_check(CheckLevel::Warn)
 }
 
-/// Transfers between accounts of different regions; how many were committed.
+/// Transfers money between accounts and returns the number of committed transfers.
 async fn transfers(client: &TransactionClient, teller: u32) -> Result<u32, Error> {
     let mut committed = 0;
     for round in 0..10 {
         let from = (teller * 37 + round * 11) % ACCOUNTS;
-        // Both accounts are in one region now and then.
+        // Alternate between distant accounts and adjacent ones, which usually share a region.
         let to = (from + if round % 2 == 0 { 63 } else { 1 }) % ACCOUNTS;
         let mut transaction = client.begin_with_options(way(teller)).await?;
         match transfer(&mut transaction, from, to).await {
             Ok(()) => committed += 1,
-            // Another one was faster, or has the key: this one changes nothing.
+            // The transfer conflicted with another transaction, so it has no effect.
             Err(_) => transaction.rollback().await?,
         }
     }
@@ -113,7 +115,8 @@ pub(super) async fn transfer(
     transaction.commit().await.map(|_| ())
 }
 
-/// The newest balance; nobody changes it before the transaction is over, or the transaction fails.
+/// Reads the latest balance for update. Either it stays unchanged until the transaction ends, or
+/// the transaction fails.
 async fn balance(transaction: &mut Transaction, account: u32) -> Result<i64, Error> {
     let balance = transaction
         .get_for_update(key(account))
@@ -134,7 +137,7 @@ pub(super) async fn total(client: &TransactionClient) -> Result<(i64, u32), Erro
     Ok((total, pairs.len() as u32))
 }
 
-/// Of two transactions that change the same key, the second one fails; a key is deleted and missed.
+/// Checks that the second of two conflicting transactions fails, and that a deleted key is absent.
 async fn conflicts(client: &TransactionClient) -> Result<(), Error> {
     let (mut first, mut second) = (begin(client).await?, begin(client).await?);
     first.put("k050".to_owned(), "first").await?;
@@ -155,14 +158,14 @@ async fn conflicts(client: &TransactionClient) -> Result<(), Error> {
     assert_eq!(fourth.get("k150".to_owned()).await?, None);
     fourth.rollback().await?;
 
-    // The past can go, and the present stays.
+    // Garbage collection preserves the current values.
     let now = client.current_timestamp().await?;
     assert!(client.gc(now).await?, "nobody holds the past");
     let mut fifth = begin(client).await?;
     assert_eq!(fifth.get("k050".to_owned()).await?, Some(b"first".to_vec()));
     fifth.rollback().await?;
 
-    // A range can be removed at once, through several regions.
+    // One call can destroy a range that spans several regions.
     let most = "k010".to_owned().."k190".to_owned();
     client.unsafe_destroy_range(most).await?;
     let mut last = begin(client).await?;

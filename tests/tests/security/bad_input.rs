@@ -1,4 +1,4 @@
-//! Mistakes of operators: each gets a sentence that names the thing and the way out.
+//! Each operator mistake produces an error message that names the problem and its remedy.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;

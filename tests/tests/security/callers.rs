@@ -1,4 +1,4 @@
-//! The columns of the tables: every kind of caller.
+//! The kinds of caller that the access tables are tested against.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{PASSWORD, Secured};
 
-/// In the order of what they may do on `a/`.
+/// A caller's privilege level, ordered by increasing access to `a/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
-    /// Its handshake fails.
+    /// A caller whose TLS handshake fails.
     Untrusted,
     Stranger,
     User,
@@ -92,7 +92,7 @@ impl Secured {
         ]
     }
 
-    /// A certificate of the administrator that was valid when it was loaded.
+    /// Returns an expired administrator certificate that was still valid when it was loaded.
     #[expect(
         clippy::disallowed_methods,
         reason = "certificates expire by the system's clock"
@@ -121,7 +121,7 @@ impl Secured {
         credentials
     }
 
-    /// The certificate of a process of another cluster, which trusts this one.
+    /// Returns the credentials of another cluster's process, which trusts this cluster's authority.
     pub(crate) async fn foreign(&self) -> Credentials {
         self.done("cert init --dir foreign --host 127.0.0.1").await;
         fs::write(
@@ -139,7 +139,7 @@ impl Secured {
     }
 }
 
-/// Sends bytes and returns all that comes back until the connection ends.
+/// Sends `request` and returns everything received until the connection closes.
 pub(crate) async fn exchange(credentials: &Credentials, address: &str, request: &str) -> String {
     let mut answer = Vec::new();
     let exchanged = async {

@@ -1,4 +1,4 @@
-//! Clients that people already have, with TLS and an identity.
+//! Tests third-party clients with TLS and authentication.
 
 use tinykv_cluster::skip;
 use tokio::process::Command;

@@ -1,4 +1,5 @@
-//! Grants at work: on open connections, without placement, and among the locks of transactions.
+//! Tests the enforcement of grants on open connections, without placement, and on transaction
+//! locks.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ async fn changes_reach_open_connections_and_outlast_placement() {
     secured
         .done("--user writer user grant other write --prefix a/x")
         .await;
-    // The first calls open the stream that later ones take.
+    // The first calls open the stream that later calls reuse.
     for _ in 0..50 {
         other.put("a/x", "confidential").await.expect("granted");
     }
@@ -143,7 +144,7 @@ async fn a_reader_cannot_end_the_transaction_of_another_user() {
     secured
         .refused("--user reader txn put a/1 2", "lacks write")
         .await;
-    // Without any grant the client cannot even ask what became of its transaction.
+    // Without any grant, the client cannot even query the status of its own transaction.
     for line in [
         "txn put b/1 2",
         "txn put a/1 2 b/1 2",

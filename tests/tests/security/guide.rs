@@ -1,4 +1,5 @@
-//! The commands of docs/security.md as they stand, on three hosts that are network namespaces. Needs root.
+//! Runs the commands of `docs/security.md` verbatim, with network namespaces as the three hosts.
+//! Needs root.
 
 use std::process::Command;
 
@@ -6,7 +7,8 @@ use super::{PROGRAM, repository};
 
 #[test]
 fn ten_commands_lead_to_two_applications_that_cannot_see_each_other() {
-    // Network, mounts and processes all end with the script.
+    // The namespaces ensure that the network, mounts and processes are removed when the script
+    // exits.
     let isolated = || {
         let mut command = Command::new("unshare");
         command.args([

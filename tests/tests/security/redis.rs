@@ -1,10 +1,11 @@
-//! Every Redis command, for every kind of caller (P1).
+//! Checks access to every Redis command for every kind of caller (P1).
 
 use super::callers::Rank::{self, Administrator, Reader, Stranger, User, Writer};
 use super::callers::{Outcome, exchange};
 use super::{PASSWORD, Secured, repository};
 
-/// Rows are parted by commas, the commands of one row by semicolons. `SOURCE` and `DIGEST` stand for a script.
+/// The commands, grouped by required rank. Commas separate rows, and semicolons separate the
+/// commands of one row. `SOURCE` and `DIGEST` are placeholders for a script.
 const TABLE: &[(Rank, &str)] = &[
     (
         User,
@@ -41,7 +42,8 @@ fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
         .flat_map(|(need, rows)| rows.split(", ").map(|row| (*need, row)))
 }
 
-/// A test of `tinykv-redis` keeps that page equal to its table of commands.
+/// Uses the list in `docs/redis-commands.md`, which a test in `tinykv-redis` keeps in sync with the
+/// command table.
 #[test]
 fn every_command_has_a_row() {
     let page = std::fs::read_to_string(repository("docs/redis-commands.md")).expect("the page");
@@ -77,7 +79,8 @@ async fn each_command_is_served_or_refused_as_the_table_says() {
             .login
             .map(|(user, password)| format!("auth {user} \"{password}\"\r\n"))
             .unwrap_or_default();
-        // A wrong password slows the next login down, so all rows follow one on its connection.
+        // A wrong password delays the next login, so send all rows on one connection after a single
+        // attempt.
         let all = rows()
             .filter(|row| row.0 > Stranger)
             .map(|row| row.1)

@@ -1,4 +1,5 @@
-//! From plain to TLS, and through a rotation of everything, under load of which no call may fail.
+//! Migrates a cluster from plaintext to TLS and rotates all certificates, under a workload in which
+//! no call may fail.
 
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ async fn no_call_fails_on_the_way_to_tls_and_through_rotations() {
     secured
         .refused(&format!("{old} store list"), "no placement member answers")
         .await;
-    // Every connection is made anew, with certificates that its other end has loaded while it ran.
+    // Restarting forces new connections, whose other ends use certificates that they reloaded at
+    // run time.
     secured.restart_in_turn("required").await;
     secured.finish(load).await;
 }

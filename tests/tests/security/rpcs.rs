@@ -1,4 +1,4 @@
-//! Every RPC and page, for every kind of caller (P1, P3).
+//! Checks access to every RPC and HTTP page for every kind of caller (P1, P3).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -19,7 +19,7 @@ use super::callers::Rank::{self, Administrator, Process, Reader, Stranger, User,
 use super::callers::{Outcome, page};
 use super::{Secured, repository};
 
-/// Calls whose need does not depend on their message.
+/// RPCs whose required rank does not depend on the request's contents.
 const BY_NAME: &[(Rank, &str, &str)] = &[
     (Stranger, "grpc.health.v1.Health", "Check Watch"),
     (User, "etcdserverpb.KV", "Range"),
@@ -80,7 +80,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Process, "tinykv.store.Store", "RawLocking"),
 ];
 
-/// The path of a call, its need, and a message.
+/// An RPC's path, its required rank, and an encoded request.
 type Row = (String, Rank, Vec<u8>);
 
 macro_rules! rows {
@@ -221,7 +221,8 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
                 _ => vec![member],
             };
             for address in addresses {
-                // A stranger's connection is closed after some seconds.
+                // Discard old channels, because the server closes unauthenticated connections after
+                // a few seconds.
                 channels.retain(|_, (_, made): &mut (_, Instant)| {
                     made.elapsed() < Duration::from_secs(2)
                 });
@@ -261,7 +262,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
     }
 }
 
-/// An error of the service itself counts as served.
+/// Calls an RPC and classifies the result. An error from the service itself counts as served.
 async fn call(channel: Channel, path: &str, message: Vec<u8>) -> Outcome {
     let mut grpc = tonic::client::Grpc::new(channel);
     if grpc.ready().await.is_err() {
@@ -283,7 +284,7 @@ async fn call(channel: Channel, path: &str, message: Vec<u8>) -> Outcome {
     }
 }
 
-/// Sends bytes as a message, and passes over answers.
+/// A codec that sends raw bytes as the request and discards responses.
 struct Verbatim;
 
 impl Codec for Verbatim {

@@ -1,4 +1,4 @@
-//! The limits on connections that have no identity.
+//! Tests the limits on unauthenticated connections.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn strangers_are_closed_slowed_limited_and_counted() {
     ])
     .await;
 
-    // The first request of a user may be longer than all that a stranger may send.
+    // A user's first request may exceed the total that an unauthenticated connection may send.
     let writer = secured.client(secured.password("writer"));
     writer
         .put("a/long", vec![7; 4 << 20])

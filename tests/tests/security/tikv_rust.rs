@@ -1,4 +1,4 @@
-//! TiKV's client for Rust, with TLS and an identity.
+//! Tests TiKV's Rust client with TLS and authentication.
 
 use tikv_client::{Config, RawClient, TransactionClient};
 

@@ -1,16 +1,16 @@
-//! Money moves between accounts in different regions, and none is lost.
+//! Transfers between accounts in different regions must preserve the total balance.
 
 use tinykv_client::{Bytes, Scan, Transaction, TransactionClient, TransactionError};
 use tokio::task::JoinSet;
 
 use super::{example, key, with_cluster};
 
-/// Few enough that tellers meet.
+/// Number of accounts, low enough that the tellers conflict.
 const ACCOUNTS: u32 = 20;
 
 const BALANCE: i64 = 100;
 
-/// Tellers at work at the same time, and the transfers of each.
+/// The number of concurrent tellers, and the number of transfers per teller, respectively.
 const TELLERS: u32 = 16;
 const TRANSFERS: u32 = 25;
 
@@ -37,7 +37,7 @@ fn transfers_by_many_tasks_keep_the_sum() {
                 Ok::<_, TransactionError>(())
             });
         }
-        // Whoever looks meanwhile sees each transfer as a whole.
+        // A concurrent reader must never see a partial transfer.
         let mut audits = 0;
         while !tellers.is_empty() {
             assert_eq!(total(&client).await?, i64::from(ACCOUNTS) * BALANCE);
@@ -55,7 +55,8 @@ fn transfers_by_many_tasks_keep_the_sum() {
     });
 }
 
-/// Moves money, and counts the transfer in the same transaction: one that ran twice would show.
+/// Transfers money and increments a counter in the same transaction, which exposes a transfer that
+/// is applied twice.
 async fn transfer(
     client: &TransactionClient,
     teller: u32,
@@ -93,7 +94,7 @@ fn amount(value: &[u8]) -> i64 {
     String::from_utf8_lossy(value).parse().expect("a number")
 }
 
-/// The key of an account: they lie in all regions.
+/// Returns the key of an account. The accounts are spread over all regions.
 fn number(account: u32) -> String {
     key(account * 10)
 }
@@ -114,7 +115,7 @@ fn of_two_that_write_the_same_key_one_fails() {
         assert_eq!(client.get("k050").await?, Some(Bytes::from("first")));
         assert!(client.now().await? > committed);
 
-        // A new key has one maker.
+        // An insert fails if the key already exists.
         let again = client.begin().await?;
         again.insert("k050", "third");
         let refused = again.commit().await.expect_err("it exists");

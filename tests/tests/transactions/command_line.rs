@@ -1,4 +1,5 @@
-//! `tinykv-ctl txn`: keys are written together, read as they were, and locks of dead clients go.
+//! Tests `tinykv-ctl txn`: atomic writes, reads of past versions, and resolving the locks of dead
+//! clients.
 
 use std::process::{Command, Output};
 
@@ -76,7 +77,7 @@ fn a_hold_keeps_the_safe_point_back_and_the_future_is_refused() {
     });
 }
 
-/// What a command prints that has to succeed.
+/// Runs a `txn` command that must succeed and returns its standard output.
 fn txn(cluster: &Cluster, arguments: &[&str]) -> String {
     let mut command = Command::new(cluster.binary());
     let placements = cluster.placements().join(",");

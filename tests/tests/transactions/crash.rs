@@ -10,16 +10,16 @@ use tinykv_cluster::abandon::{PRIMARY, SECONDARY, commit, lock};
 
 use super::with_cluster;
 
-/// How long the locks of the dead live.
+/// The TTL of a dead client's locks.
 pub(crate) const LIFE: Duration = Duration::from_secs(3);
 
-/// The life of a lock that must not expire during a test.
+/// The TTL of a lock that must not expire during a test.
 const LONG_LIFE: Duration = Duration::from_secs(3_600);
 
 #[test]
 fn readers_and_writers_resolve_the_locks_of_a_dead_client() {
     with_cluster(async |cluster, client| {
-        // It dies before anything is decided.
+        // The client dies before committing the primary key.
         let start = client.now().await?;
         for key in [PRIMARY, SECONDARY] {
             lock(cluster, start, key, LIFE).await;
@@ -34,7 +34,7 @@ fn readers_and_writers_resolve_the_locks_of_a_dead_client() {
         });
         transaction.await?;
 
-        // It dies between its primary key and the other one: everybody sees both.
+        // The client dies after committing only the primary key. Readers must see both writes.
         let start = client.now().await?;
         for key in [PRIMARY, SECONDARY] {
             lock(cluster, start, key, LONG_LIFE).await;
@@ -62,7 +62,8 @@ fn a_commit_that_is_given_up_leaves_no_locks() {
             for key in [PRIMARY, SECONDARY] {
                 transaction.put(key, round.to_string());
             }
-            // Counted in polls: no commit ends in its first one, however fast the machine is.
+            // Cancel by poll count rather than by time: no commit completes in its first poll,
+            // however fast the machine is.
             let (mut commit, mut polls) = (Box::pin(transaction.commit()), 0..round % 6);
             let is_given_up = poll_fn(move |context| match commit.as_mut().poll(context) {
                 Poll::Pending if polls.next().is_some() => Poll::Pending,

@@ -1,4 +1,5 @@
-//! Keys that are read for an update: no skew, turns instead of conflicts, an end to deadlocks.
+//! Tests locking reads: they prevent write skew, writers wait instead of conflicting, and deadlocks
+//! are resolved.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ fn keys_that_are_read_for_an_update_do_not_change() {
         Box::pin(turns(&client)).await?;
         Box::pin(deadlock(&client)).await?;
 
-        // A transaction that never ends loses its lock after its deadline and the lock's life.
+        // A transaction that never ends loses its lock after its deadline plus the lock's TTL.
         let hasty = TransactionOptions::default().deadline(Duration::from_secs(5));
         let endless = connect(cluster, hasty).await?.begin_pessimistic().await?;
         endless.get_for_update(key(4)).await?;
@@ -32,7 +33,7 @@ fn keys_that_are_read_for_an_update_do_not_change() {
         endless.put(key(4), "late");
         assert!(endless.commit().await.is_err_and(|it| it.is_retryable()));
 
-        // Too many keys for an asynchronous commit.
+        // This transaction has too many keys for an async commit.
         let large = client.begin().await?;
         (0..600).for_each(|number| large.put(format!("{}/{number}", key(number % 200)), "x"));
         large.commit().await?;
@@ -43,7 +44,7 @@ fn keys_that_are_read_for_an_update_do_not_change() {
     });
 }
 
-/// No commit fails although all want the same keys.
+/// Checks that all commits succeed even though they contend for the same keys.
 async fn turns(client: &TransactionClient) -> Result<(), TransactionError> {
     let count = async |_| {
         let transaction = client.begin_pessimistic().await?;

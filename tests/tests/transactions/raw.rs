@@ -1,4 +1,4 @@
-//! Raw keys of several regions are written as one.
+//! Tests atomic writes of raw keys across regions.
 
 use std::time::Duration;
 

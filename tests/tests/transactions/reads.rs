@@ -1,4 +1,4 @@
-//! Reads: of the past, of what the transaction itself has written, and in a keyspace.
+//! Tests reads of past versions, of a transaction's own writes, and within a keyspace.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tinykv_client::{
 
 use super::{connect, key, with_cluster};
 
-/// Keys in all regions, and more than one page of a region has in the beginning.
+/// Number of keys: enough to cover all regions and to exceed the initial page size of a scan.
 const KEYS: u32 = 190;
 
 #[test]
@@ -47,7 +47,7 @@ fn the_past_stays_as_it_was() {
 fn a_transaction_sees_its_own_writes_in_scans() {
     with_cluster(async |cluster, client| {
         scans(&client).await?;
-        // The same names again: they are other keys.
+        // The same key names refer to different keys inside a keyspace.
         let options = TransactionOptions::default().keyspace("DEFAULT");
         let inside = connect(cluster, options).await?;
         assert_eq!(inside.get(key(7)).await?, None);
@@ -106,7 +106,7 @@ async fn scans(client: &TransactionClient) -> Result<(), TransactionError> {
     ];
     let found = [pair(&key(4), "4"), pair(&key(100), "own")];
     assert_eq!(transaction.batch_get(keys).await?, found);
-    // Given up: nothing of it is there.
+    // A rollback discards all of the transaction's writes.
     transaction.rollback();
     assert_eq!(client.get("k1000").await?, None);
     Ok(())

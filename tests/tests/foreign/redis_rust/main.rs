@@ -1,4 +1,5 @@
-//! What the crate `redis` does with a store, through the pool `deadpool-redis`. The address is host:port.
+//! Exercises a store with the crate `redis`, through the pool `deadpool-redis`. The argument is the
+//! store's address, as `host:port`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +8,12 @@ use deadpool_redis::{Manager, Pool};
 use redis::{AsyncCommands, AsyncConnectionConfig, RedisError, RedisResult, pipe};
 use tokio::task::JoinSet;
 
-/// A loaded machine may be slow; nothing here is about speed. Its own patience is 500 ms.
+/// Overrides the client's default timeout of 500 ms, which is too short for a loaded machine. This
+/// test does not measure speed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Connections of the pool; tasks that share the pool, and what each of them adds.
+/// The pool size, the number of tasks that share the pool, and the increments per task,
+/// respectively.
 const CONNECTIONS: usize = 8;
 const TASKS: i64 = 32;
 const ADDITIONS: i64 = 20;
@@ -31,7 +34,7 @@ async fn main() -> RedisResult<()> {
     Ok(())
 }
 
-/// The key with a number: numbers from 0 to 199 lie in nine regions.
+/// Returns the key for a number. The numbers 0 to 199 span nine regions.
 fn key(number: u32) -> String {
     format!("k{number:03}")
 }
@@ -51,7 +54,7 @@ async fn values(pool: &Pool) -> RedisResult<()> {
     let missing: Option<String> = connection.get("none").await?;
     assert_eq!(missing, None);
 
-    // A pipeline over all regions, then all keys by a scan.
+    // Run a pipeline across all regions, then scan all keys.
     let mut all = pipe();
     for number in 0..200 {
         all.set(key(number), number).ignore().get(key(number));
@@ -98,7 +101,8 @@ async fn transactions(pool: &Pool) -> RedisResult<()> {
     Ok(())
 }
 
-/// More tasks than the pool has connections: each is handed on, and checked by the pool before.
+/// Runs more tasks than the pool has connections, so that the pool checks and reuses each
+/// connection.
 async fn many_tasks(pool: &Pool) -> RedisResult<()> {
     let mut tasks = JoinSet::new();
     for _ in 0..TASKS {
