@@ -18,12 +18,60 @@ mod pairs;
 mod restore;
 mod source;
 
-pub(super) use moment::Moments;
+use std::ops::Deref;
+use std::sync::Arc;
 
+use tinykv_process::security::Session;
+
+use crate::mvcc::MvccService;
+use crate::raw::RawService;
+use crate::serve::call::Service;
 use crate::serve::routing::RegionError;
 use crate::serve::{Calls, Failed};
 
-impl Calls {
+use moment::Moments;
+
+/// Executes the calls of backups and restores.
+#[derive(Clone)]
+pub struct BackupService {
+    raw: RawService,
+    mvcc: MvccService,
+    moments: Arc<Moments>,
+}
+
+impl BackupService {
+    pub(crate) fn new(raw: RawService, mvcc: MvccService) -> BackupService {
+        BackupService {
+            raw,
+            mvcc,
+            moments: Arc::default(),
+        }
+    }
+}
+
+impl Service for BackupService {
+    fn calls(&self) -> &Calls {
+        &self.raw
+    }
+
+    fn on_behalf_of(&self, session: Option<Session>) -> BackupService {
+        BackupService {
+            raw: self.raw.on_behalf_of(session.clone()),
+            mvcc: self.mvcc.on_behalf_of(session),
+            moments: Arc::clone(&self.moments),
+        }
+    }
+}
+
+impl Deref for BackupService {
+    type Target = Calls;
+
+    fn deref(&self) -> &Calls {
+        &self.raw
+    }
+}
+
+impl BackupService {
     async fn on_pool<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, Failed> + Send + 'static,

@@ -1,7 +1,49 @@
 //! The services and state that every feature of a store uses.
+//!
+//! The [`platform`] is the store's only access to clocks, tasks, its node and the placement driver. The
+//! [`cluster`] state and the [`clock`] follow placement's responses to heartbeats.
 
+pub(crate) mod background;
 pub mod clock;
-pub(crate) mod intervals;
+pub mod cluster;
+pub mod convert;
+pub mod intervals;
 pub mod long_reads;
 pub mod placement;
 pub mod platform;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tinykv_process::process::Stop;
+use tinykv_process::spawn::Fatal;
+use tinykv_replica::StoreId;
+
+use clock::PlacementClock;
+use cluster::ClusterState;
+use intervals::Intervals;
+use long_reads::LongReads;
+use platform::Platform;
+
+/// The state that all tasks of a store share. Clones refer to the same state.
+#[derive(Clone)]
+pub struct StoreContext {
+    /// The node, the placement driver and the clocks.
+    pub platform: Arc<dyn Platform>,
+    /// This store.
+    pub store: StoreId,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The intervals and timeouts of background tasks.
+    pub intervals: Intervals,
+    /// The placement time, updated from heartbeat responses.
+    pub clock: Arc<PlacementClock>,
+    /// The latest cluster state received from placement.
+    pub cluster: Arc<ClusterState>,
+    /// The oldest timestamps recently read on this store, which its heartbeats report.
+    pub long_reads: Arc<LongReads>,
+    /// The signal that stops background tasks.
+    pub stop: Stop,
+    /// Reports a fatal error, such as placement belonging to another cluster.
+    pub fatal: Fatal,
+}

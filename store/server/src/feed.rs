@@ -23,7 +23,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 
-use crate::regions::reporting::Reporting;
+use crate::context::StoreContext;
 
 const WATCHERS_MAX: usize = 16;
 
@@ -122,8 +122,14 @@ impl Watcher {
     }
 }
 
+/// The gRPC service.
+pub(crate) struct Feed {
+    pub(crate) context: StoreContext,
+    pub(crate) watchers: Arc<Watchers>,
+}
+
 #[tonic::async_trait]
-impl Changes for Reporting {
+impl Changes for Feed {
     async fn watch(
         &self,
         mut request: Request<WatchRequest>,
@@ -148,17 +154,22 @@ impl Changes for Reporting {
         };
         authorize()?;
         let positions = self
+            .context
             .platform
             .directory()
             .all()
             .into_iter()
             .map(|region| AppliedEntry {
                 region_id: region.group().0,
-                index: self.platform.lsm().applied(OriginId(region.group().0)),
+                index: self
+                    .context
+                    .platform
+                    .lsm()
+                    .applied(OriginId(region.group().0)),
                 changes: Vec::new(),
             });
         let (positions, (entries, waiting)) = (positions.collect(), mpsc::unbounded_channel());
-        let mut watchers = self.changed_regions.watchers.0.write();
+        let mut watchers = self.watchers.0.write();
         watchers.retain(|watcher| !watcher.entries.is_closed());
         if watchers.len() == WATCHERS_MAX {
             return Err(Status::resource_exhausted(format!(
@@ -175,7 +186,7 @@ impl Changes for Reporting {
             .map(|ready| ready.into_iter().map(|it| it.0).collect());
         let behind =
             Status::resource_exhausted("the watcher fell behind: watch fewer keys, or read faster");
-        let stop = self.stop.clone();
+        let stop = self.context.stop.clone();
         let answers = stream::iter([positions])
             .chain(later)
             .map(move |entries| {

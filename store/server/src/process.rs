@@ -2,10 +2,12 @@
 
 pub(crate) mod batch;
 pub(crate) mod bootstrap;
-pub(crate) mod config;
+pub mod config;
+mod hooks;
 mod join;
 pub(crate) mod local_routes;
 mod routes;
+pub mod services;
 pub(crate) mod tikv_grpc;
 pub(crate) mod tinykv_grpc;
 
@@ -16,8 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Settings, Switch};
+use hooks::StoreHooks;
 use local_routes::OwnRegions;
 use prometheus_client::registry::Registry;
+use services::Services;
 use tinykv_client::{LeaderCalls, Options, RawClient};
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
@@ -46,16 +50,18 @@ use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
+use crate::context::StoreContext;
 use crate::context::clock::PlacementClock;
+use crate::context::cluster::ClusterState;
+use crate::context::intervals::Intervals;
 use crate::context::placement::{Placement, Stores, call_failure};
 use crate::context::platform::NodePlatform;
 use crate::raw::expiry::{self, Expiry};
+use crate::regions::RegionsContext;
 use crate::regions::consistency::{self, Checker};
 use crate::regions::load_split;
-use crate::regions::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
-use crate::regions::splitting::Splitter;
-use crate::regions::splitting::sizes::Sizes;
 use crate::serve::Calls;
+use crate::serve::call::Service;
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
 const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
@@ -156,7 +162,8 @@ struct Store {
     /// Whether peers may have been lost because of log damage.
     was_damaged: bool,
     placement: Arc<Placement>,
-    reporting: Reporting,
+    context: RegionsContext,
+    services: Services,
     /// The compaction filter for expired values.
     expiry: Arc<Expiry>,
     /// The metrics of load splits.
@@ -186,10 +193,10 @@ impl Store {
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
-        let changed_regions = Arc::new(ChangedRegions::default());
+        let hooks = Arc::new(StoreHooks::default());
         let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
         let stores = Arc::new(stores);
-        let told = Arc::new(Told::new(dir.record()));
+        let cluster = Arc::new(ClusterState::new(dir.record()));
         let node = Node::start(NodeParts {
             dir,
             storage,
@@ -197,7 +204,7 @@ impl Store {
             shard: shard_config(&settings, StoreId(identity.member_id)),
             factory: Arc::new(|_| StoreMachine),
             resolver: stores.clone(),
-            hooks: Arc::<ChangedRegions>::clone(&changed_regions),
+            hooks: Arc::<StoreHooks>::clone(&hooks),
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
@@ -214,20 +221,21 @@ impl Store {
             leaders: Arc::clone(&leaders),
             tasks: tasks.clone(),
         };
-        let heard = (changed_regions, Arc::clone(&told));
-        let ends = (stop.clone(), fatal.clone());
-        let reporting = reporting(platform(&reporters), &settings, heard, ends);
+        let shared = (Arc::clone(&cluster), stop.clone(), fatal.clone());
+        let context = store_context(platform(&reporters), &settings, shared);
+        let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let listening_on = listeners.grpc.address();
         let serving = Stop::new();
         let memory = Memory::new(&shares);
         memory.watch(&reporters, stop.clone());
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
-        let calls = Calls::new(Arc::new(platform), &reporting, serving.clone(), memories);
+        let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
+        let services = Services::new(calls, &context);
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
-        let services = routes::routes(&calls, &reporting, &settings, process)?
+        let routes = routes::routes(&services, &context, &hooks, &settings, process)?
             .add_service(ProcessServer::new(node.handle()))
             .add_service(consistency::grpc::server(checker.clone()))
             .add_service(node.peer_service().into_server())
@@ -237,28 +245,28 @@ impl Store {
         scrape::register(&mut registry, &node.handle());
         listeners.grpc.register(&mut registry);
         memory.register(&mut registry);
-        calls.register(&mut registry);
+        services.calls().register(&mut registry);
         checker.register(&mut registry);
         load_splits.register(&mut registry);
         if let Some(listener) = listeners.resp {
-            let own = (node.handle(), calls.routes());
+            let own = (node.handle(), services.routes());
             let client = own_client(&settings, listening_on, own, stores);
             let process = (&env, &shares, &memory);
             let parts = resp_parts(
-                (client, Arc::clone(&reporting.clock)),
+                (client, Arc::clone(&context.clock)),
                 &settings,
                 &identity,
                 process,
             );
             serve_resp(listener, parts, &mut registry, (&servers, &serving));
         }
-        let (parts, health) = (fatal.clone(), health(told, node.handle()));
+        let (parts, health) = (fatal.clone(), health(cluster, node.handle()));
         let health = move || Health::of_parts(&parts).unwrap_or_else(&health);
         let pages = pages::router(health, Arc::new(registry));
         let grpc = listeners.grpc.watching(&shares, &memory);
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
-            let server = server::serve(grpc, services, pages, until.requested());
+            let server = server::serve(grpc, routes, pages, until.requested());
             server.await.unwrap_or_else(|failure| fatal.report(failure));
         });
         announce(&identity, listening_on);
@@ -268,7 +276,8 @@ impl Store {
             node,
             was_damaged,
             placement,
-            reporting,
+            context,
+            services,
             expiry,
             load_splits,
             reporters,
@@ -289,25 +298,25 @@ impl Store {
             &self.settings.data_dir,
             stop,
         );
-        let reporting = &self.reporting;
-        if !founded.await? || !reporting.register(card).await? {
+        let context = &self.context;
+        if !founded.await? || !context.register(card).await? {
             return Ok(());
         }
-        reporting.told.record().on_let_in().await;
+        context.cluster.record().on_let_in().await;
         if self.was_damaged {
-            reporting.tell_new_peers().await?;
+            context.tell_new_peers().await?;
         }
         let split_size = self.settings.region_split_size.0;
         let thresholds = self.settings.load_thresholds();
-        for (name, task) in reporting.tasks(split_size, thresholds) {
+        for (name, task) in self.services.tasks(context, split_size, thresholds) {
             self.reporters.spawn_lasting(name, task);
         }
         let figures = self.load_splits.clone();
-        let looks = load_split::run(self.reporting.clone(), thresholds, figures);
+        let looks = load_split::run(self.context.clone(), thresholds, figures);
         self.reporters.spawn_lasting("load", looks);
         let expiry = Arc::clone(&self.expiry);
         self.reporters
-            .spawn_lasting("expiry", expiry::run(self.reporting.clone(), expiry));
+            .spawn_lasting("expiry", expiry::run(StoreContext::clone(context), expiry));
         Ok(())
     }
 
@@ -326,30 +335,18 @@ impl Store {
     }
 }
 
-/// Creates the initial reporting state of a process.
-fn reporting(
+fn store_context(
     platform: NodePlatform,
     settings: &Settings,
-    (changed_regions, told): (Arc<ChangedRegions>, Arc<Told>),
-    (stop, fatal): (Stop, Fatal),
-) -> Reporting {
-    let store = StoreId(platform.node.identity().member_id);
-    let platform = Arc::new(platform);
-    let intervals = Intervals::default();
-    let time_max = intervals.order_time_max;
-    let splitter = Splitter::new(platform.clone(), Arc::clone(&changed_regions), time_max);
-    Reporting {
-        platform,
-        store,
+    (cluster, stop, fatal): (Arc<ClusterState>, Stop, Fatal),
+) -> StoreContext {
+    StoreContext {
+        store: StoreId(platform.node.identity().member_id),
+        platform: Arc::new(platform),
         data_dir: settings.data_dir.clone(),
-        intervals,
-        clock: Arc::new(PlacementClock::default()),
-        changed_regions,
-        told,
-        splitter: Arc::new(splitter),
-        sizes: Arc::new(Sizes::default()),
-        flows: Arc::new(Flows::default()),
-        lock_waits: Arc::default(),
+        intervals: Intervals::default(),
+        clock: Arc::default(),
+        cluster,
         long_reads: Arc::default(),
         stop,
         fatal,
@@ -459,12 +456,12 @@ fn serve_resp(
 }
 
 /// Returns the function that computes the `/health` response.
-fn health(told: Arc<Told>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
+fn health(cluster: Arc<ClusterState>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
     let answer = |healthy, message: &str| Health {
         healthy,
         message: message.to_owned(),
     };
-    move || match (told.placement_hears(), node.is_out_of_space()) {
+    move || match (cluster.placement_hears(), node.is_out_of_space()) {
         (true, false) => answer(true, "serving"),
         (true, true) => answer(
             true,

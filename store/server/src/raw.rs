@@ -1,341 +1,52 @@
-//! Reads and writes of raw keys in one region, shared by all raw calls.
+//! Raw keys: values without versions, as TiKV's raw API and Redis use them.
+//!
+//! `keys` reads and writes the keys of one region, for `tikv_calls` and `tinykv_calls`. `steps` applies
+//! several operations to one region atomically. A raw `transaction` does the same across regions, with
+//! `locks`. [`expiry`] removes expired values from the disk.
 
-pub(crate) mod expiry;
+pub mod expiry;
+pub(crate) mod keys;
 pub(crate) mod locks;
-pub(crate) mod steps;
-pub(crate) mod tikv_calls;
-pub(crate) mod tinykv_calls;
-pub(crate) mod transaction;
+mod steps;
+mod tikv_calls;
+mod tinykv_calls;
+mod transaction;
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::ops::Deref;
 
-use bytes::Bytes;
-use tinykv_command::transaction::{Change, NextExpiry};
-use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_command::{NewExpiry, Operation, Reply, Swap};
-use tinykv_machine::limits::{self, Refused};
-use tinykv_machine::raw::ranges::{Checksum, Each, Range};
-use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Values};
-use tinykv_machine::space::Space;
-use tinykv_proto::kvrpcpb as pb;
-use tinykv_replica::Region;
+use tinykv_process::security::Session;
 
-use crate::serve::blocked::Waiter;
-use crate::serve::call::Destination;
-use crate::serve::read::First;
-use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed, load};
+use crate::serve::Calls;
+use crate::serve::call::Service;
 
-/// The parameters of a client's scan request.
-#[derive(Clone, Debug)]
-pub(crate) struct Scanning {
-    /// The start of the scan. In a reverse scan, this is the exclusive upper bound.
-    pub(crate) start: Bytes,
-    /// The end of the scan. In a reverse scan, this is the inclusive lower bound.
-    pub(crate) end: Bytes,
-    pub(crate) order: Order,
-    pub(crate) keys_max: usize,
-    pub(crate) values: Values,
-    pub(crate) bytes_max: Option<usize>,
-    /// Whether to return each key's time to live.
-    pub(crate) with_ttls: bool,
+/// Executes calls on raw keys.
+#[derive(Clone)]
+pub struct RawService {
+    calls: Calls,
 }
 
-impl Calls {
-    pub(crate) async fn get(
-        &self,
-        to: &Destination,
-        key: Bytes,
-    ) -> Result<Option<(StoredValue, PlacementTime)>, Failed> {
-        let space = to.space;
-        space.check_key(&key)?;
-        let (inside, asked) = (key.clone(), key.clone());
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Memory,
-            move |region| inside_region(space, region, [&inside]),
-            move |view| Ok(view.get(space, &key)?.map(|value| (value, view.now))),
-            |found, traffic| {
-                let value = found.as_ref().map(|(value, _)| &value.payload);
-                load::on_get(traffic, space, &asked, value);
-            },
-        )
-        .await
+impl RawService {
+    pub(crate) fn new(calls: Calls) -> RawService {
+        RawService { calls }
+    }
+}
+
+impl Service for RawService {
+    fn calls(&self) -> &Calls {
+        &self.calls
     }
 
-    pub(crate) async fn batch_get(
-        &self,
-        to: &Destination,
-        keys: Vec<Bytes>,
-    ) -> Result<Vec<(Bytes, Bytes)>, Failed> {
-        let space = to.space;
-        for key in &keys {
-            space.check_key(key)?;
-        }
-        let (inside, asked) = (keys.clone(), keys.clone());
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Memory,
-            move |region| inside_region(space, region, &inside),
-            move |view| view.batch_get(space, &keys),
-            |found, traffic| load::on_batch_get(traffic, space, &asked, found),
-        )
-        .await
-    }
-
-    pub(crate) async fn scan(
-        &self,
-        to: &Destination,
-        scanning: Scanning,
-    ) -> Result<Scanned, Failed> {
-        let space = to.space;
-        space.check_bound(&scanning.start)?;
-        space.check_bound(&scanning.end)?;
-        if scanning.with_ttls && self.time() == PlacementTime(0) {
-            return Err(time_unknown());
-        }
-        let Range { lower, upper } = range(&scanning.start, &scanning.end, scanning.order);
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Disk,
-            |_| Ok(()),
-            move |view| {
-                let scan = Scan {
-                    lower: &lower,
-                    upper: &upper,
-                    order: scanning.order,
-                    keys_max: scanning.keys_max,
-                    values: scanning.values,
-                    bytes_max: scanning.bytes_max,
-                };
-                view.scan(space, &scan)
-            },
-            |found, traffic| load::on_scan(traffic, space, &found.pairs),
-        )
-        .await
-    }
-
-    pub(crate) async fn batch_scan(
-        &self,
-        to: &Destination,
-        asked: &[pb::KeyRange],
-        each: Each,
-    ) -> Result<Vec<(Bytes, Bytes)>, Failed> {
-        let space = to.space;
-        let ranges = ranges(space, asked, each.order)?;
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Disk,
-            |_| Ok(()),
-            move |view| view.batch_scan(space, &ranges, each),
-            |found, traffic| load::on_scan(traffic, space, found),
-        )
-        .await
-    }
-
-    pub(crate) async fn checksum(
-        &self,
-        to: &Destination,
-        asked: &[pb::KeyRange],
-    ) -> Result<Checksum, Failed> {
-        let space = to.space;
-        let ranges = ranges(space, asked, Order::Forward)?;
-        let asked = ranges.clone();
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Disk,
-            |_| Ok(()),
-            move |view| view.checksum(space, &ranges),
-            |sum, traffic| load::on_sum(traffic, space, &asked, sum.pairs, sum.bytes),
-        )
-        .await
-    }
-
-    pub(crate) async fn count_keys(
-        &self,
-        to: &Destination,
-        range: Range,
-    ) -> Result<Counted, Failed> {
-        let space = to.space;
-        space.check_bound(&range.lower)?;
-        space.check_bound(&range.upper)?;
-        let asked = [range.clone()];
-        self.read(
-            &to.target,
-            to.deadline,
-            First::Disk,
-            |_| Ok(()),
-            move |view| view.count(space, &range.lower, &range.upper),
-            |counted, traffic| load::on_sum(traffic, space, &asked, counted.count, 0),
-        )
-        .await
-    }
-
-    /// Executes a write, attaching the placement time if needed and waiting for locked keys.
-    pub(crate) async fn change(
-        &self,
-        to: &Destination,
-        mut operation: Operation,
-    ) -> Result<Reply, Failed> {
-        if operation.is_nothing() {
-            return Ok(Reply::Done);
-        }
-        let acquires = matches!(&operation, Operation::Locking(command) if command.acquires());
-        let (target, mut waiter) = (&to.target, Waiter::default());
-        loop {
-            if acquires {
-                self.give_way(target.region).await;
-            }
-            let now = self.time_for(&operation)?;
-            let blocker;
-            (blocker, operation) = match self.write(target, operation, now, to.deadline).await? {
-                Reply::Blocked(blocked) => *blocked,
-                Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
-                reply => return Ok(reply),
-            };
-            match acquires {
-                true => {
-                    waiter
-                        .wait_in_turn(self, target, &blocker, to.deadline)
-                        .await?
-                }
-                false => waiter.wait(self, target, &blocker, to.deadline).await?,
-            }
-        }
-    }
-
-    /// Returns the time to attach to an operation's command.
-    pub(crate) fn time_for(&self, operation: &Operation) -> Result<PlacementTime, Failed> {
-        match needs_time(operation) {
-            NeedsTime::Never => Ok(PlacementTime(0)),
-            NeedsTime::IfKnown => Ok(self.time()),
-            NeedsTime::Always => match self.time() {
-                PlacementTime(0) => Err(time_unknown()),
-                now => Ok(now),
-            },
+    fn on_behalf_of(&self, session: Option<Session>) -> RawService {
+        RawService {
+            calls: self.calls.on_behalf_of(session),
         }
     }
 }
 
-/// Returns a value's remaining time to live when it was read, in milliseconds (at least 1), or
-/// `None` if it never expires.
-pub(crate) fn time_left((value, now): (StoredValue, PlacementTime)) -> Result<Option<u64>, Failed> {
-    match (value.expires_at, now) {
-        (None, _) => Ok(None),
-        (Some(_), PlacementTime(0)) => Err(time_unknown()),
-        (Some(at), now) => Ok(Some(at.0.saturating_sub(now.0).max(1))),
-    }
-}
+impl Deref for RawService {
+    type Target = Calls;
 
-/// Converts scan bounds to a range. In a reverse scan, `start` is the exclusive upper bound and
-/// `end` the inclusive lower bound.
-fn range(start: &Bytes, end: &Bytes, order: Order) -> Range {
-    let (lower, upper) = match order {
-        Order::Forward => (start, end),
-        Order::Reverse => (end, start),
-    };
-    Range {
-        lower: lower.clone(),
-        upper: upper.clone(),
-    }
-}
-
-fn ranges(space: Space, asked: &[pb::KeyRange], order: Order) -> Result<Vec<Range>, Refused> {
-    if asked.len() > limits::RANGES_MAX {
-        return Err(Refused::TooManyRanges(asked.len()));
-    }
-    let checked = asked.iter().map(|asked| {
-        space.check_bound(&asked.start_key)?;
-        space.check_bound(&asked.end_key)?;
-        Ok(range(&asked.start_key, &asked.end_key, order))
-    });
-    checked.collect()
-}
-
-pub(crate) fn time_unknown() -> Failed {
-    Failed::Region(RegionError::Busy {
-        reason: "placement's time, by which values expire, is not known yet",
-        wait: Duration::from_millis(500),
-    })
-}
-
-/// Whether a command needs the placement time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NeedsTime {
-    /// The command does not depend on time.
-    Never,
-    /// The command reads a value that may have expired.
-    IfKnown,
-    /// The command stores a value with an expiry.
-    Always,
-}
-
-fn needs_time(operation: &Operation) -> NeedsTime {
-    let expires = match operation {
-        Operation::Put(write) => write.ttl_ms > 0,
-        Operation::BatchPut(writes) => writes.iter().any(|write| write.ttl_ms > 0),
-        Operation::CompareAndSwap {
-            swap: Swap::Put { ttl_ms, .. },
-            ..
-        }
-        | Operation::Expire { ttl_ms, .. }
-        | Operation::PutIf {
-            expiry: NewExpiry::After { ttl_ms },
-            ..
-        } => *ttl_ms > 0,
-        Operation::Transaction(transaction) => transaction.steps.iter().any(|step| {
-            let (Change::Put { expiry, .. } | Change::Expire { expiry, .. }) = &step.change else {
-                return false;
-            };
-            !matches!(expiry, NextExpiry::Never | NextExpiry::Kept)
-        }),
-        _ => false,
-    };
-    let reads = match operation {
-        Operation::CompareAndSwap { .. }
-        | Operation::Increment { .. }
-        | Operation::Append { .. }
-        | Operation::PutIf { .. }
-        | Operation::Remove { .. }
-        | Operation::Expire { .. }
-        | Operation::Locking(_)
-        | Operation::Transaction(_) => true,
-        Operation::AdvanceTime
-        | Operation::Percolator(_)
-        | Operation::RaiseSafePoint(_)
-        | Operation::DropBodies(_)
-        | Operation::Ingest(_)
-        | Operation::IngestNew(_)
-        | Operation::Destroy { .. }
-        | Operation::Put(_)
-        | Operation::Delete { .. }
-        | Operation::BatchPut(_)
-        | Operation::BatchDelete { .. }
-        | Operation::DeleteRange { .. } => false,
-    };
-    match (expires, reads) {
-        (true, _) => NeedsTime::Always,
-        (false, true) => NeedsTime::IfKnown,
-        (false, false) => NeedsTime::Never,
-    }
-}
-
-fn inside_region<'a>(
-    space: Space,
-    region: &Arc<Region>,
-    keys: impl IntoIterator<Item = &'a Bytes>,
-) -> Result<(), RegionError> {
-    match keys.into_iter().find(|key| !space.contains(region, key)) {
-        None => Ok(()),
-        Some(key) => Err(RegionError::KeyNotInRegion {
-            key: key.clone(),
-            region: Arc::clone(region),
-        }),
+    fn deref(&self) -> &Calls {
+        &self.calls
     }
 }

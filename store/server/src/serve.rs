@@ -1,18 +1,16 @@
-//! Serves client calls.
+//! The path of a client's call, shared by all features.
 //!
-//! [`Calls`] executes them. `read` and `write` hold the common read and write paths, `raw` and
-//! `percolator` the operations on raw and transactional keys, and `timestamps` the handling of
-//! transaction timestamps. On top of that, each request has one implementation of `call::Call` that
-//! turns its fields into its response: TiKV's in `tikv_calls` and `percolator_calls`, TinyKV's own
-//! in `own_calls`, `transact` and `raw_write`. `tikv` and `own` are the gRPC services, and `batch`
-//! is TiKV's stream of many calls. `check` is the service of a [`crate::regions::consistency::Checker`]. `backup`
-//! exports regions to files and restores them.
+//! Each request implements [`call::Call`], which turns its fields into its response. On the way,
+//! `access` checks the caller's grants, [`admission`] bounds the memory in use, and [`routing`] checks
+//! that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
+//! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
+//! a response, and `activity`, `metrics` and `load` record the call.
 
 pub(crate) mod access;
 pub(crate) mod activity;
 pub mod admission;
 pub(crate) mod blocked;
-pub(crate) mod call;
+pub mod call;
 pub mod convert;
 pub(crate) mod deadline;
 pub(crate) mod error_fields;
@@ -20,7 +18,9 @@ pub(crate) mod load;
 pub mod lock_waits;
 pub(crate) mod metrics;
 pub mod outcome;
+pub(crate) mod pause;
 pub(crate) mod read;
+pub(crate) mod request;
 pub mod routing;
 pub(crate) mod write;
 
@@ -29,7 +29,6 @@ use std::time::Duration;
 
 use activity::Activity;
 use admission::Admission;
-use lock_waits::LockWaits;
 use prometheus_client::registry::Registry;
 use routing::{RegionError, Target, without_dead_leader};
 use tinykv_keys::Asker;
@@ -42,15 +41,11 @@ use tinykv_proto::errorpb;
 use tinykv_replica::{Refusal, StoreId};
 use tonic::Status;
 
-use crate::backup;
+use crate::context::StoreContext;
 use crate::context::clock::PlacementClock;
+use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
-use crate::mvcc::commits::OpenCommits;
-use crate::mvcc::timestamps::Timestamps;
-use crate::process::{tikv_grpc, tinykv_grpc};
-use crate::regions::reporting::{Reporting, Told as Reported};
-use crate::regions::splitting::Splitter;
 use metrics::{Ended, Figures, Kind};
 
 /// Executes client calls. Cheap to clone.
@@ -58,7 +53,7 @@ use metrics::{Ended, Figures, Kind};
 pub struct Calls {
     pub(crate) shared: Arc<Shared>,
     /// The caller whose grants apply, or `None` for the store itself.
-    pub(crate) session: Option<Session>,
+    session: Option<Session>,
 }
 
 pub(crate) struct Shared {
@@ -69,14 +64,10 @@ pub(crate) struct Shared {
     pub(crate) admission: Admission,
     /// The signal that ends the streams of calls.
     pub(crate) stop: Stop,
-    pub(crate) splitter: Arc<Splitter>,
     /// The state received from placement, including the cluster version in force.
-    pub(crate) told: Arc<Reported>,
-    pub(crate) commits: Arc<OpenCommits>,
-    pub(crate) timestamps: Timestamps,
-    pub(crate) lock_waits: Arc<LockWaits>,
+    pub(crate) cluster: Arc<ClusterState>,
     pub(crate) blocked: blocked::Blocked,
-    pub(crate) moments: backup::Moments,
+    pub(crate) pauses: pause::Pauses,
     pub(crate) long_reads: Arc<LongReads>,
     pub(crate) figures: Figures,
     /// The recorder of calls. It is not set in the simulator.
@@ -166,30 +157,26 @@ impl Failed {
 }
 
 impl Calls {
-    /// Creates the call handler for a store, sharing state with `reporting`. `stop` ends streams of
+    /// Creates the call handler for a store, sharing state with `context`. `stop` ends streams of
     /// calls, which would otherwise stay open as long as their clients wish.
     pub fn new(
         platform: Arc<dyn Platform>,
-        reporting: &Reporting,
+        context: &StoreContext,
         stop: Stop,
         (shares, memory): (&Shares, Memory),
     ) -> Calls {
         Calls {
             session: None,
             shared: Arc::new(Shared {
-                store: reporting.store,
+                store: context.store,
                 admission: Admission::new(platform.lsm().clone(), shares, memory),
                 platform,
-                clock: Arc::clone(&reporting.clock),
+                clock: Arc::clone(&context.clock),
                 stop,
-                splitter: Arc::clone(&reporting.splitter),
-                told: Arc::clone(&reporting.told),
-                commits: Arc::default(),
+                cluster: Arc::clone(&context.cluster),
                 blocked: blocked::Blocked::default(),
-                moments: backup::Moments::default(),
-                timestamps: Timestamps::default(),
-                lock_waits: Arc::clone(&reporting.lock_waits),
-                long_reads: Arc::clone(&reporting.long_reads),
+                pauses: pause::Pauses::default(),
+                long_reads: Arc::clone(&context.long_reads),
                 figures: Figures::default(),
                 activity: OnceLock::new(),
                 message_bytes_max: shares.message_bytes_max(),
@@ -197,17 +184,17 @@ impl Calls {
         }
     }
 
+    /// Returns a handle that acts with the grants of `session`.
+    pub(crate) fn on_behalf_of(&self, session: Option<Session>) -> Calls {
+        Calls {
+            shared: Arc::clone(&self.shared),
+            session,
+        }
+    }
+
     /// Starts recording all calls in `activity`.
     pub(crate) fn record_in(&self, activity: Activity) -> Arc<Activity> {
         Arc::clone(self.shared.activity.get_or_init(|| Arc::new(activity)))
-    }
-
-    /// Returns the gRPC services.
-    pub fn routes(&self) -> tonic::service::Routes {
-        let mut routes = tonic::service::Routes::builder();
-        routes.add_service(tikv_grpc::server(self.clone()));
-        routes.add_service(tinykv_grpc::server(self.clone()));
-        routes.routes()
     }
 
     /// Registers the call metrics.

@@ -231,7 +231,7 @@ impl Store {
         self.refresh_collection(context);
         if let Some(life) = &mut self.life {
             life.look(context, &self.host, &self.shortage);
-            if life.reporting.told.cleared_here() > Timestamp::ZERO {
+            if life.reporting.cluster.cleared_here() > Timestamp::ZERO {
                 context.report.probe("history_cleared");
             }
         }

@@ -11,13 +11,14 @@ use tinykv_machine::raw::read::View;
 use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::command::Action;
 
+use super::BackupService;
 use super::compare::look_up;
 use super::restore::is_expired;
+use crate::serve::Failed;
 use crate::serve::call::Destination;
 use crate::serve::read::First;
-use crate::serve::{Calls, Failed};
 
-impl Calls {
+impl BackupService {
     /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs
     /// from the backup afterwards.
     pub(super) async fn add_pairs(
@@ -28,7 +29,7 @@ impl Calls {
     ) -> Result<u64, Failed> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
-        let has_transactions = self.shared.told.cluster_version() >= Operation::TRANSACTION_FROM;
+        let has_transactions = self.shared.cluster.cluster_version() >= Operation::TRANSACTION_FROM;
         match family {
             _ if absent.is_empty() => {}
             // If a key has received a value since it was read, the commit fails and the caller
@@ -83,7 +84,7 @@ impl Calls {
             expected: Vec::new(),
             steps: pairs.into_iter().map(step).collect(),
         };
-        match self.transact(to, transaction).await? {
+        match self.raw.transact(to, transaction).await? {
             Transacted::Done(_) => Ok(()),
             Transacted::Unexpected | Transacted::TooLong => Err(Refused::AnswerTooLong.into()),
         }
@@ -105,7 +106,7 @@ impl Calls {
                 Condition::IfAbsent,
                 expiry,
             )?;
-            writes.push(self.change(to, put));
+            writes.push(self.raw.change(to, put));
         }
         futures::future::try_join_all(writes).await.map(drop)
     }

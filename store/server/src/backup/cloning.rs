@@ -15,14 +15,14 @@ use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_check
 use tinykv_proto::backup::ManageRequest;
 use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
 
-use crate::regions::reporting::Reporting;
-use crate::serve::Calls;
+use super::BackupService;
+use crate::context::StoreContext;
 
 const INHERITED: &str = "INHERITED";
 
 pub(crate) fn seed(
-    calls: &Calls,
-    parent: &Reporting,
+    calls: &BackupService,
+    parent: &StoreContext,
     request: &ManageRequest,
     path: &Path,
 ) -> Result<(), Failure> {
@@ -33,7 +33,7 @@ pub(crate) fn seed(
     let mut dir = DataDir::open(env.clone(), path, Role::Store)?;
     dir.establish(request.cluster_id, parent.store.0)?;
     dir.record()
-        .adopt(parent.told.cluster_version())
+        .adopt(parent.cluster.cluster_version())
         .map_err(Failure::storage)?;
     let tree = dir.engine_dir().join("lsm");
     parent

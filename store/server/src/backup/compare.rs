@@ -11,16 +11,17 @@ use tinykv_machine::space::Space;
 use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::{Reader, Timestamp};
 
+use super::BackupService;
 use super::restore::{BATCH_TIME_MAX, count, is_expired};
+use crate::serve::Failed;
 use crate::serve::call::Destination;
 use crate::serve::read::First;
-use crate::serve::{Calls, Failed};
 
 /// Tolerance for comparing expiries. An ordinary write restores an expiry as a time to live, which
 /// starts only when the write is applied.
 const EXPIRY_SLACK_MS: u64 = BATCH_TIME_MAX.as_millis() as u64;
 
-impl Calls {
+impl BackupService {
     pub(super) async fn compare_pairs(
         &self,
         to: &Destination,

@@ -9,11 +9,12 @@ use tinykv_machine::space;
 use tinykv_proto::backup::{ExportRegionRequest, ExportRegionResponse, Family, Part};
 use tinykv_transaction::Timestamp;
 
+use super::BackupService;
 use super::pairs::Pairs;
 use super::source::Source;
 use crate::context::platform::Platform;
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Calls, Failed};
 
 /// Timeout for taking a region's snapshot, including the handling of its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -27,11 +28,13 @@ const WRITES_PER_PART: f64 = 50.0;
 const BUSY_WRITES: u64 = 100;
 
 impl Call for ExportRegionRequest {
+    type Service = BackupService;
+
     const IS_TIMED: bool = false;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &BackupService,
         deadline: Duration,
     ) -> Result<ExportRegionResponse, Failed> {
         let to = Destination::new(
@@ -54,7 +57,7 @@ impl Call for ExportRegionRequest {
     }
 }
 
-impl Calls {
+impl BackupService {
     async fn export(
         &self,
         request: &ExportRegionRequest,

@@ -16,9 +16,10 @@ use tinykv_proto::placement::{BackupResult, BackupsRequest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status};
 
-use crate::mvcc::gc::leads_the_first;
-use crate::regions::reporting::Reporting;
-use crate::serve::Calls;
+use super::BackupService;
+use crate::context::StoreContext;
+use crate::context::background::leads_the_first;
+use crate::serve::call;
 
 /// Interval at which the store asks placement whether a backup is due.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,8 +34,8 @@ type Last = (Arc<Job>, Option<Result<(), Error>>);
 /// Coordinates backups and serves this store's part of them.
 #[derive(Clone)]
 pub(crate) struct Backups {
-    calls: Calls,
-    reporting: Reporting,
+    calls: BackupService,
+    context: StoreContext,
     cluster: Arc<Cluster>,
     /// A single permit, held by the backup in progress.
     turn: Arc<Semaphore>,
@@ -44,8 +45,8 @@ pub(crate) struct Backups {
 
 impl Backups {
     pub(crate) fn new(
-        calls: Calls,
-        reporting: Reporting,
+        calls: BackupService,
+        context: StoreContext,
         cluster: Cluster,
         memory: u64,
     ) -> Backups {
@@ -54,7 +55,7 @@ impl Backups {
         ));
         Backups {
             calls,
-            reporting,
+            context,
             cluster: Arc::new(cluster),
             turn: Arc::new(Semaphore::new(1)),
             files,
@@ -64,12 +65,12 @@ impl Backups {
 
     /// Starts scheduled backups when they are due, until the store stops.
     pub(crate) async fn follow_schedule(self) {
-        while tokio::time::timeout(SCHEDULE_INTERVAL, self.reporting.stop.requested())
+        while tokio::time::timeout(SCHEDULE_INTERVAL, self.context.stop.requested())
             .await
             .is_err()
         {
             self.calls.expire_moments();
-            if leads_the_first(self.reporting.platform.as_ref())
+            if leads_the_first(self.context.platform.as_ref())
                 && self.turn.available_permits() > 0
                 && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await
                 && let Some(schedule) = answer
@@ -105,13 +106,13 @@ impl Backups {
         let task = async move {
             let outcome = tokio::select! {
                 outcome = this.run(&job, keep) => outcome,
-                () = this.reporting.stop.requested() => return,
+                () = this.context.stop.requested() => return,
             };
             let mut last = this.last.lock();
             *last = Some((job, Some(outcome)));
             drop(turn);
         };
-        self.reporting.platform.spawn("backup", Box::pin(task));
+        self.context.platform.spawn("backup", Box::pin(task));
         Ok(progress)
     }
 
@@ -203,7 +204,7 @@ impl Backup for Backups {
         request: Request<pb::ExportRegionRequest>,
     ) -> Result<Response<pb::ExportRegionResponse>, Status> {
         let _file = self.files.acquire().await;
-        self.calls.serve(request).await
+        call::serve(&self.calls, request).await
     }
 
     async fn restore_file(
@@ -220,7 +221,7 @@ impl Backup for Backups {
             audit(&request, &format!("restore {url}/data/{}", file.sha256));
         }
         let _file = self.files.acquire().await;
-        self.calls.serve(request).await
+        call::serve(&self.calls, request).await
     }
 
     async fn moment(

@@ -17,15 +17,16 @@ use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Change, Newest, Value, Version};
 
+use super::BackupService;
 use super::restore::{Existing, is_expired};
+use crate::mvcc::ordering::Chooser;
+use crate::serve::Failed;
 use crate::serve::call::Destination;
-use crate::serve::write::Chooser;
-use crate::serve::{Calls, Failed};
 
 /// Engine keys of one kind, ascending, with their values.
 type Records = Vec<(Bytes, Bytes)>;
 
-impl Calls {
+impl BackupService {
     /// Ingests the pairs as tables, and returns whether the region accepted them.
     pub(super) async fn ingest_pairs(
         &self,
@@ -40,7 +41,7 @@ impl Calls {
             true => (Operation::IngestNew, Operation::INGEST_NEW_FROM),
             false => (Operation::Ingest, Operation::INGEST_FROM),
         };
-        if self.shared.told.cluster_version() < version {
+        if self.shared.cluster.cluster_version() < version {
             return Ok(false);
         }
         let reply = match family {
@@ -59,26 +60,30 @@ impl Calls {
                 self.write(&to.target, tables, now, to.deadline).await?
             }
             Family::Transactional => {
-                let (term, start) = (self.cover_earlier_leaders(to).await?, self.draw(to).await?);
+                let (term, start) = (
+                    self.mvcc.cover_earlier_leaders(to).await?,
+                    self.mvcc.draw(to).await?,
+                );
                 let keys = pairs.iter().map(|pair| pair.key.clone()).collect();
                 let commit = self
-                    .shared
-                    .commits
+                    .mvcc
+                    .commits()
                     .enter(to.target.region, keys, start.next());
                 let timestamp = commit.timestamp();
                 let tables = self
                     .build(operation, move || versions(&pairs, start, timestamp))
                     .await?;
-                self.write_commit(
-                    &to.target,
-                    tables,
-                    to.deadline,
-                    Chooser {
-                        term,
-                        entered: Some(commit),
-                    },
-                )
-                .await?
+                self.mvcc
+                    .write_commit(
+                        &to.target,
+                        tables,
+                        to.deadline,
+                        Chooser {
+                            term,
+                            entered: Some(commit),
+                        },
+                    )
+                    .await?
             }
         };
         let is_taken = reply == Reply::Stored(true);

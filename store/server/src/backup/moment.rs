@@ -5,12 +5,10 @@
 //! its record as committed.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_command::Operation;
 use tinykv_command::locking::{Intent, Lock, Record};
 use tinykv_keys::Asker;
 use tinykv_keys::engine::{self, Kind};
@@ -24,16 +22,15 @@ use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 use tonic::Status;
 
+use super::BackupService;
 use super::source::Source;
+use crate::context::convert::region_to_proto;
 use crate::mvcc::commits::Wanted;
+use crate::serve::Failed;
 use crate::serve::call::Destination;
-use crate::serve::convert::region_to_proto;
+use crate::serve::pause::{PAUSE_MAX, Pause};
 use crate::serve::read::First;
 use crate::serve::routing::{RegionError, Target};
-use crate::serve::{Calls, Failed};
-
-/// Maximum duration of a write pause. After that, writes resume and the moment fails.
-const PAUSE_MAX: Duration = Duration::from_millis(80);
 
 /// Time for which a moment is kept after its last step.
 const LIFE: Duration = Duration::from_secs(60);
@@ -46,38 +43,37 @@ const REGIONS_AT_ONCE: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Moments {
     all: Mutex<BTreeMap<u64, Moment>>,
-    /// Lets writes skip the lock when no pause is active. Modified only while holding that lock.
-    may_pause: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Moment {
     ends: Duration,
     pauses_transactions: bool,
-    paused_at: Option<Duration>,
     /// The regions that this store led before the pause.
     led: Vec<(Target, Stamp)>,
     sources: BTreeMap<GroupId, Source>,
 }
 
-impl Calls {
+impl BackupService {
     /// Executes one step of a moment.
     pub(crate) async fn moment(&self, request: MomentRequest) -> Result<MomentResponse, Status> {
-        let (id, version, moments) = (
-            request.moment,
-            Timestamp(request.timestamp),
-            &self.shared.moments,
-        );
+        let (id, version, moments) = (request.moment, Timestamp(request.timestamp), &self.moments);
         let step = async {
             match request.step() {
                 Step::Prepare => self.prepare(id, version).await?,
                 Step::Pause => self.with_moment(id, |moment| {
-                    moment.paused_at = Some(self.shared.platform.now());
-                    moments.may_pause.store(true, Ordering::SeqCst);
+                    let pause = Pause {
+                        began: self.shared.platform.now(),
+                        includes_mvcc: moment.pauses_transactions,
+                    };
+                    self.shared.pauses.begin(id, pause);
                 })?,
                 Step::Capture => return self.capture(id, version).await,
                 Step::Keep => self.with_moment(id, |_| ())?,
-                Step::Release => drop(moments.all.lock().remove(&id)),
+                Step::Release => {
+                    moments.all.lock().remove(&id);
+                    self.shared.pauses.end(id, self.shared.platform.now());
+                }
             }
             Ok(MomentResponse::default())
         };
@@ -93,8 +89,7 @@ impl Calls {
     /// Drops expired moments, whose coordinators have presumably crashed.
     pub(crate) fn expire_moments(&self) {
         let now = self.shared.platform.now();
-        self.shared
-            .moments
+        self.moments
             .all
             .lock()
             .retain(|_, moment| now < moment.ends);
@@ -112,28 +107,6 @@ impl Calls {
             snapshot,
             sources.into_values().map(|source| source.region).collect(),
         ))
-    }
-
-    pub(crate) fn is_paused(&self, operation: &Operation) -> bool {
-        let moments = &self.shared.moments;
-        if !moments.may_pause.load(Ordering::SeqCst) {
-            return false;
-        }
-        let (all, now) = (moments.all.lock(), self.shared.platform.now());
-        let mut pauses = all
-            .values()
-            .filter(|it| it.paused_at.is_some_and(|at| now < at + PAUSE_MAX))
-            .peekable();
-        moments
-            .may_pause
-            .store(pauses.peek().is_some(), Ordering::SeqCst);
-        pauses.any(|it| it.pauses_transactions || !matches!(operation, Operation::Percolator(_)))
-    }
-
-    pub(crate) async fn await_pause(&self, operation: &Operation) {
-        while self.is_paused(operation) {
-            self.shared.platform.sleep(Duration::from_millis(1)).await;
-        }
     }
 
     /// Returns a region's snapshot in a moment, including the pending writes of committed
@@ -175,7 +148,8 @@ impl Calls {
         let prepare = |target: Target| async move {
             let to = self.step_to(target);
             if version != Timestamp::ZERO {
-                self.await_commits(&to, version, &Wanted::Range(KeyRange::ALL))
+                self.mvcc
+                    .await_commits(&to, version, &Wanted::Range(KeyRange::ALL))
                     .await?;
             }
             let stamp = self.stamp(&to)?;
@@ -186,7 +160,7 @@ impl Calls {
             .buffered(REGIONS_AT_ONCE)
             .try_collect()
             .await?;
-        let mut all = self.shared.moments.all.lock();
+        let mut all = self.moments.all.lock();
         if all.len() >= MOMENTS_MAX {
             return Err(busy("too many backups and clones are in progress"));
         }
@@ -205,12 +179,8 @@ impl Calls {
 
     async fn capture(&self, id: u64, version: Timestamp) -> Result<MomentResponse, Failed> {
         let snapshot = &self.shared.platform.lsm().snapshot();
-        let (paused_at, led) = self.with_moment(id, |moment| {
-            (moment.paused_at.take(), std::mem::take(&mut moment.led))
-        })?;
-        let pause = paused_at
-            .map(|at| self.shared.platform.now().saturating_sub(at))
-            .filter(|it| *it < PAUSE_MAX);
+        let pause = self.shared.pauses.end(id, self.shared.platform.now());
+        let led = self.with_moment(id, |moment| std::mem::take(&mut moment.led))?;
         let pause = pause.ok_or_else(|| busy("the stores could not all be paused within 80 ms"))?;
         let confirm = |(target, before): (Target, Stamp)| async move {
             let to = self.step_to(target);
@@ -265,7 +235,7 @@ impl Calls {
     }
 
     fn with_moment<T>(&self, id: u64, change: impl FnOnce(&mut Moment) -> T) -> Result<T, Failed> {
-        let mut all = self.shared.moments.all.lock();
+        let mut all = self.moments.all.lock();
         let moment = all.get_mut(&id).ok_or_else(gone)?;
         moment.ends = self.deadline(LIFE);
         Ok(change(moment))

@@ -11,13 +11,14 @@ use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::command::{Action, Check, Mutation, Prewrite};
 
+use super::BackupService;
 use super::restore::is_expired;
 use super::source::LOCKED;
 use crate::context::platform::RegionCall;
+use crate::serve::Failed;
 use crate::serve::call::Destination;
-use crate::serve::{Calls, Failed};
 
-impl Calls {
+impl BackupService {
     pub(super) async fn put_pairs(&self, to: &Destination, pairs: &[Pair]) -> Result<(), Failed> {
         let now = self.time();
         let writes = pairs
@@ -29,7 +30,7 @@ impl Calls {
                 ttl_ms: pair.expires_at_ms.saturating_sub(now.0),
             });
         let batch = plan::within_limit(Operation::BatchPut(writes.collect()))?;
-        self.change(to, batch).await.map(drop)
+        self.raw.change(to, batch).await.map(drop)
     }
 
     pub(super) async fn commit_pairs(
@@ -45,7 +46,7 @@ impl Calls {
             assertion: None,
         };
         let prewrite = Prewrite {
-            start: self.draw(to).await?,
+            start: self.mvcc.draw(to).await?,
             primary: pairs[0].key.clone(),
             ttl_ms: 3_000,
             size: pairs.len() as u64,
@@ -59,6 +60,7 @@ impl Calls {
             mutations: pairs.iter().map(mutation).collect(),
         };
         match self
+            .mvcc
             .prewrite(to, prewrite)
             .await?
             .as_ref()

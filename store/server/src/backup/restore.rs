@@ -11,12 +11,13 @@ use tinykv_machine::space::{self, Space};
 use tinykv_proto::backup::{Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
 use tinykv_transaction::command::Action;
 
+use super::BackupService;
 use super::batches::Batches;
 use crate::mvcc::commands::{KEYS_MAX, check_keys};
-use crate::raw::time_unknown;
+use crate::raw::keys::time_unknown;
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
 
 /// Timeout for one read or write.
 pub(super) const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
@@ -46,11 +47,13 @@ impl Progress {
 }
 
 impl Call for RestoreFileRequest {
+    type Service = BackupService;
+
     const IS_TIMED: bool = false;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &BackupService,
         deadline: Duration,
     ) -> Result<RestoreFileResponse, Failed> {
         let mut progress = Progress::default();
@@ -67,7 +70,7 @@ impl Call for RestoreFileRequest {
     }
 }
 
-impl Calls {
+impl BackupService {
     async fn restore(
         &self,
         request: Arc<RestoreFileRequest>,
@@ -88,7 +91,7 @@ impl Calls {
         let family = described.family();
 
         to.space = match family {
-            Family::Transactional => self.check_cluster_version().map(|()| Space::Plain)?,
+            Family::Transactional => self.mvcc.check_cluster_version().map(|()| Space::Plain)?,
             _ if self.time() == PlacementTime(0) => return Err(time_unknown()),
             Family::Raw => Space::Plain,
             Family::KeyspaceRaw => Space::Keyspace,

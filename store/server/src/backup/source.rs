@@ -18,12 +18,13 @@ use tinykv_replica::{Region, read_pairs};
 use tinykv_transaction::record::{Lock, Newest, Version};
 use tinykv_transaction::{Reader, Seen, Timestamp};
 
+use super::BackupService;
 use crate::context::platform::{RegionAnswer, RegionCall};
 use crate::mvcc::commits::Wanted;
+use crate::serve::Failed;
 use crate::serve::call::Destination;
 use crate::serve::read::First;
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
 
 const LOCK_WAIT: Duration = Duration::from_millis(20);
 
@@ -72,14 +73,15 @@ impl Source {
     }
 }
 
-impl Calls {
+impl BackupService {
     /// Takes a new snapshot in which no raw key is locked.
     pub(super) async fn source(
         &self,
         to: &Destination,
         version: Timestamp,
     ) -> Result<Source, Failed> {
-        self.await_commits(to, version, &Wanted::Range(KeyRange::ALL))
+        self.mvcc
+            .await_commits(to, version, &Wanted::Range(KeyRange::ALL))
             .await?;
         let before = self.stamp(to)?;
         let take = |view: &View<'_>| {
@@ -187,7 +189,7 @@ impl Calls {
     ) -> Result<Option<Timestamp>, Failed> {
         let platform = &self.shared.platform;
         while platform.now() < to.deadline {
-            let now = self.draw(to).await?;
+            let now = self.mvcc.draw(to).await?;
             let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
                 primary_key: lock.primary.clone(),
                 lock_ts: lock.start.0,

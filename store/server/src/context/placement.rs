@@ -26,8 +26,8 @@ use tinykv_tls::Credentials;
 use tinykv_transaction::Timestamp;
 use tonic::Status;
 
+use super::convert;
 use super::platform;
-use crate::serve::convert;
 
 pub use stores::Stores;
 pub use tinykv_client::placement::CallError;

@@ -15,16 +15,23 @@ use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutatio
 use tinykv_transaction::record::Lock;
 use tinykv_transaction::{Command, Reader, Timestamp};
 
+use super::MvccService;
 use super::commits::Wanted;
 use super::errors::{error, lock_info, locked};
 use crate::context::platform::{RegionAnswer, RegionCall};
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Calls, Failed};
 
 impl Call for pb::GetRequest {
+    type Service = MvccService;
+
     const IS_READ: bool = true;
 
-    async fn carry_out(self, calls: &Calls, deadline: Duration) -> Result<pb::GetResponse, Failed> {
+    async fn carry_out(
+        self,
+        calls: &MvccService,
+        deadline: Duration,
+    ) -> Result<pb::GetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let reader = reader(self.context.as_ref(), self.version, true)?;
         let mut response = pb::GetResponse::default();
@@ -41,11 +48,13 @@ impl Call for pb::GetRequest {
 }
 
 impl Call for pb::BatchGetRequest {
+    type Service = MvccService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::BatchGetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -59,11 +68,13 @@ impl Call for pb::BatchGetRequest {
 }
 
 impl Call for pb::ScanRequest {
+    type Service = MvccService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::ScanResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -87,9 +98,11 @@ impl Call for pb::ScanRequest {
 }
 
 impl Call for pb::PrewriteRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::PrewriteResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -128,9 +141,11 @@ impl Call for pb::PrewriteRequest {
 }
 
 impl Call for pb::CommitRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::CommitResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -151,9 +166,11 @@ impl Call for pb::CommitRequest {
 }
 
 impl Call for pb::BatchRollbackRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::BatchRollbackResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -168,9 +185,11 @@ impl Call for pb::BatchRollbackRequest {
 }
 
 impl Call for pb::TxnHeartBeatRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::TxnHeartBeatResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -191,9 +210,11 @@ impl Call for pb::TxnHeartBeatRequest {
 }
 
 impl Call for pb::CheckTxnStatusRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::CheckTxnStatusResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -219,9 +240,11 @@ impl Call for pb::CheckTxnStatusRequest {
 }
 
 impl Call for pb::CleanupRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::CleanupResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -250,11 +273,13 @@ impl Call for pb::CleanupRequest {
 }
 
 impl Call for pb::ScanLockRequest {
+    type Service = MvccService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::ScanLockResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -282,9 +307,11 @@ impl Call for pb::ScanLockRequest {
 }
 
 impl Call for pb::DeleteRangeRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::DeleteRangeResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -301,9 +328,11 @@ impl Call for pb::DeleteRangeRequest {
 }
 
 impl Call for pb::UnsafeDestroyRangeRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::UnsafeDestroyRangeResponse, Failed> {
         let platform = &calls.shared.platform;
@@ -332,9 +361,11 @@ impl Call for pb::UnsafeDestroyRangeRequest {
 }
 
 impl Call for pb::CheckSecondaryLocksRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::CheckSecondaryLocksResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;

@@ -18,12 +18,13 @@ use tinykv_transaction::command::Prewrite;
 use tinykv_transaction::record::Lock;
 use tinykv_transaction::{Command, Reader};
 
+use super::MvccService;
 use super::commits::Wanted;
+use super::ordering::Chooser;
 use crate::serve::call::Destination;
 use crate::serve::read::First;
 use crate::serve::routing::RegionError;
-use crate::serve::write::Chooser;
-use crate::serve::{Calls, Failed, load};
+use crate::serve::{Failed, load};
 
 /// Maximum number of keys per log entry, for requests that may name any number. Each key is looked
 /// up when the entry is applied.
@@ -32,7 +33,7 @@ pub(crate) const KEYS_MAX: usize = 1024;
 /// The outcome of a command, or the reasons it was rejected without effect.
 pub(crate) type Outcome = Result<Answer, Vec<Refusal>>;
 
-impl Calls {
+impl MvccService {
     /// Reads one key at the reader's timestamp.
     pub(crate) async fn see(
         &self,
@@ -173,7 +174,7 @@ impl Calls {
         command: Command,
     ) -> Result<Outcome, Failed> {
         self.check_command(to, &command).await?;
-        let waits = &self.shared.lock_waits;
+        let waits = &self.state.lock_waits;
         let may_release = !waits.is_empty() && command.may_release();
         let keys = may_release.then(|| command.keys().cloned().collect::<Vec<_>>());
         let commits = matches!(command, Command::Commit { .. });
@@ -263,7 +264,7 @@ impl Calls {
     pub(crate) fn check_cluster_version(&self) -> Result<(), Refused> {
         let (needed, in_force) = (
             Operation::PERCOLATOR_FROM,
-            self.shared.told.cluster_version(),
+            self.shared.cluster.cluster_version(),
         );
         match in_force < needed {
             true => Err(Refused::ClusterVersion { needed, in_force }),
@@ -282,9 +283,9 @@ impl Calls {
         let computed = command.computed().previous();
         self.check_drawn(to, drawn.max(computed)).await?;
         if planted(Mutant::ComputedTimestampRaises) {
-            self.shared.commits.raise(command.computed());
+            self.state.commits.raise(command.computed());
         }
-        self.shared.commits.raise(drawn);
+        self.state.commits.raise(drawn);
         Ok(())
     }
 }

@@ -32,7 +32,7 @@ use tokio::sync::watch;
 
 /// The commits in flight, and the latest timestamp that this store has seen.
 #[derive(Debug, Default)]
-pub struct OpenCommits(Mutex<State>);
+pub(crate) struct OpenCommits(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -51,7 +51,7 @@ struct Open {
 
 /// The keys that a reader accesses.
 #[derive(Clone, Debug)]
-pub enum Wanted {
+pub(crate) enum Wanted {
     /// A list of keys.
     Keys(Vec<Bytes>),
     /// All keys of a range.
@@ -60,7 +60,7 @@ pub enum Wanted {
 
 /// A registered commit. Dropping it deregisters the commit.
 #[derive(Debug)]
-pub struct OpenCommit {
+pub(crate) struct OpenCommit {
     commits: Arc<OpenCommits>,
     region: GroupId,
     keys: Vec<Bytes>,
@@ -70,25 +70,25 @@ pub struct OpenCommit {
 
 /// The pending outcome of a commit that a reader must wait for.
 #[derive(Debug)]
-pub struct Fate(watch::Receiver<()>);
+pub(crate) struct Fate(watch::Receiver<()>);
 
 impl OpenCommits {
     /// Returns the latest timestamp that this store has seen.
-    pub fn latest(&self) -> Timestamp {
+    pub(crate) fn latest(&self) -> Timestamp {
         self.0.lock().latest
     }
 
     /// Ensures that timestamps chosen from now on are later than `drawn`, which must have been
     /// allocated by placement. Never pass a computed timestamp: each would build on the previous
     /// one, and commits would outrun the timestamps of readers.
-    pub fn raise(&self, drawn: Timestamp) {
+    pub(crate) fn raise(&self, drawn: Timestamp) {
         let mut state = self.0.lock();
         state.latest = state.latest.max(drawn);
     }
 
     /// Registers a read at `version`. Returns the commits that the reader must wait for before it
     /// takes its snapshot.
-    pub fn read(&self, region: GroupId, version: Timestamp, wanted: &Wanted) -> Vec<Fate> {
+    pub(crate) fn read(&self, region: GroupId, version: Timestamp, wanted: &Wanted) -> Vec<Fate> {
         let mut state = self.0.lock();
         if !planted(Mutant::ReadersUnnoticed) {
             state.latest = state.latest.max(version);
@@ -130,7 +130,7 @@ impl OpenCommits {
     }
 
     /// Registers a commit of `keys` and chooses its timestamp, which is at least `earliest`.
-    pub fn enter(
+    pub(crate) fn enter(
         self: &Arc<Self>,
         region: GroupId,
         keys: Vec<Bytes>,
@@ -163,7 +163,7 @@ impl OpenCommits {
 
 impl OpenCommit {
     /// Returns the chosen commit timestamp.
-    pub fn timestamp(&self) -> Timestamp {
+    pub(crate) fn timestamp(&self) -> Timestamp {
         self.timestamp
     }
 }
@@ -179,7 +179,7 @@ impl Drop for OpenCommit {
 
 impl Fate {
     /// Waits until the commit's outcome is known and its writes are readable.
-    pub async fn known(mut self) {
+    pub(crate) async fn known(mut self) {
         // Nothing is ever sent; the sender is dropped with the commit.
         while self.0.changed().await.is_ok() {}
     }

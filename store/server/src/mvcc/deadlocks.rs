@@ -10,7 +10,8 @@ use std::time::Duration;
 use tinykv_proto::placement;
 use tinykv_transaction::Timestamp;
 
-use crate::regions::reporting::Reporting;
+use super::MvccService;
+use crate::context::StoreContext;
 use crate::serve::lock_waits::LockWait;
 
 /// Interval between two reports.
@@ -23,21 +24,21 @@ const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAITS_MAX: usize = 1_000;
 
 /// Reports lock waits and breaks deadlocks until the store stops.
-pub async fn run(reporting: Reporting) {
-    let (platform, waits) = (reporting.platform.as_ref(), &reporting.lock_waits);
+pub(crate) async fn run(context: StoreContext, mvcc: MvccService) {
+    let (platform, waits) = (context.platform.as_ref(), &mvcc.state.lock_waits);
     // Whether placement answered the last report, and whether that report contained any waits.
     let (mut follows, mut has_told) = (false, false);
     loop {
         if waits.is_empty() && !has_told {
             tokio::select! {
                 biased;
-                () = reporting.stop.requested() => return,
+                () = context.stop.requested() => return,
                 () = waits.entered() => {}
             }
         }
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
+            () = context.stop.requested() => return,
             () = platform.sleep(REPORT_INTERVAL) => {}
         }
         let lasting = waits.lasting(platform.now().saturating_sub(WAIT_MIN), WAITS_MAX);
@@ -47,7 +48,7 @@ pub async fn run(reporting: Reporting) {
         has_told = !lasting.is_empty();
         let report = placement::ReportLockWaitsRequest {
             header: None,
-            store_id: reporting.store.0,
+            store_id: context.store.0,
             follows,
             waits: lasting.iter().map(to_proto).collect(),
         };

@@ -17,21 +17,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::value::PlacementTime;
-use tinykv_command::{Command, Operation};
+use tinykv_command::Operation;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
-use tinykv_node::handle::Target;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::kvrpcpb as pb;
-use tinykv_replica::{Command as Envelope, Outcome, Region};
+use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Gone;
 
+use crate::context::StoreContext;
+use crate::context::background::published;
+use crate::context::background::{leads_the_first, look, propose};
 use crate::context::platform::{Platform, RegionAnswer, RegionCall};
-use crate::raw::locks::published;
-use crate::regions::reporting::Reporting;
 
 /// Maximum number of locks scanned in one call.
 const LOCKS_AT_ONCE: u32 = 256;
@@ -43,33 +42,27 @@ const BODIES_AT_ONCE: usize = 256;
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Collects garbage periodically until the store stops.
-pub async fn run(reporting: Reporting) {
-    let platform = reporting.platform.as_ref();
-    while !reporting.stop.is_requested() {
+pub(crate) async fn run(context: StoreContext) {
+    let platform = context.platform.as_ref();
+    while !context.stop.is_requested() {
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
-            () = platform.sleep(reporting.intervals.collection) => {}
+            () = context.stop.requested() => return,
+            () = platform.sleep(context.intervals.collection) => {}
         }
-        let (safe_point, cleared) = reporting.told.history();
-        if safe_point > cleared.max(reporting.told.cleared_here()) && leads_the_first(platform) {
+        let (safe_point, cleared) = context.cluster.history();
+        if safe_point > cleared.max(context.cluster.cleared_here()) && leads_the_first(platform) {
             // A failure is retried in the next round.
             if end_transactions(platform, safe_point).await.is_some() {
-                reporting.told.set_cleared_here(safe_point);
+                context.cluster.set_cleared_here(safe_point);
             }
         }
         if cleared > Timestamp::ZERO {
             for entry in platform.directory().all() {
-                collect(&reporting.platform, &entry, cleared).await;
+                collect(&context.platform, &entry, cleared).await;
             }
         }
     }
-}
-
-/// Returns whether this store leads the first region, which singles out one store in the cluster.
-pub(crate) fn leads_the_first(platform: &dyn Platform) -> bool {
-    let first = platform.directory().find(b"");
-    first.is_some_and(|entry| entry.view().leads)
 }
 
 /// Resolves all transactions that began before the safe point. Returns `None` if some remain.
@@ -173,17 +166,6 @@ async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Tim
     }
 }
 
-/// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
-pub(crate) async fn look<T: Send + 'static>(
-    platform: &Arc<dyn Platform>,
-    region: &Region,
-    look: impl FnOnce(&Lsm, &Region) -> Result<T, LsmError> + Send + 'static,
-) -> Option<T> {
-    let (lsm, region) = (platform.lsm().clone(), region.clone());
-    let found = platform.on_pool(move || look(&lsm, &region)).await;
-    found.ok()?.ok()
-}
-
 /// Returns whether a region has transactional keys or rollback records.
 fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
     let snapshot = lsm.snapshot();
@@ -209,28 +191,4 @@ fn replaced_bodies(lsm: &Lsm, region: &Region, cleared: Timestamp) -> Result<Vec
         }
     }
     Ok(found)
-}
-
-/// Proposes one of the store's own commands, and returns whether it was applied.
-pub(crate) async fn propose(
-    platform: &dyn Platform,
-    region: &Region,
-    operation: Operation,
-) -> bool {
-    let command = Command {
-        now: PlacementTime(0),
-        operation,
-    };
-    let envelope = Envelope::build(region.epoch, command.encoded_len(), |out| {
-        command.encode_into(out);
-    });
-    let deadline = platform.env().now() + TIME_MAX;
-    let target = Target {
-        group: region.id,
-        peer: None,
-        term: None,
-        deadline,
-        answer_by: deadline,
-    };
-    matches!(platform.propose(target, envelope).await, Outcome::Ok(_))
 }

@@ -2,17 +2,25 @@
 //! chooses.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_command::{Operation, Percolator, Reply};
 use tinykv_machine::limits::Refused;
 use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::GroupId;
 use tinykv_raft::Term;
 use tinykv_transaction::Timestamp;
+use tinykv_transaction::command::Prewrite;
 
+use super::MvccService;
 use super::commits::Wanted;
+use super::commits::{OpenCommit, OpenCommits};
+use crate::serve::Failed;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
+use crate::serve::routing::Target;
+use crate::serve::write::Guard;
 
 /// Maximum amount by which a timestamp may exceed this store's placement time without being
 /// verified with placement, in milliseconds.
@@ -21,7 +29,39 @@ const AHEAD_MS_MAX: u64 = 100;
 /// Interval at which a reader that waits for a commit rechecks that this store is still the leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Calls {
+/// The leader's state for a commit whose timestamp it chooses.
+pub(crate) struct Chooser {
+    /// The command is proposed in this term or not at all.
+    pub(crate) term: Term,
+    /// The registered commit, if the command already has its timestamp. A prewrite gets one when it
+    /// is proposed.
+    pub(crate) entered: Option<OpenCommit>,
+}
+
+impl MvccService {
+    /// Executes a commit whose timestamp this store chooses. The commit stays open until the outcome
+    /// of its command is known.
+    pub(crate) async fn write_commit(
+        &self,
+        target: &Target,
+        operation: Operation,
+        deadline: Duration,
+        chooser: Chooser,
+    ) -> Result<Reply, Failed> {
+        // The timestamp is chosen just before the proposal, so that the commit stays open only briefly.
+        let finish = |operation: &mut Operation| {
+            let commit = match operation {
+                Operation::Percolator(Percolator::Prewrite(prewrite)) => {
+                    choose(&self.state.commits, target.region, prewrite)
+                }
+                _ => chooser.entered?,
+            };
+            Some(Box::new(commit) as Guard)
+        };
+        self.write_in_term(target, operation, deadline, chooser.term, Box::new(finish))
+            .await
+    }
+
     /// Registers a read at `version` and waits for the open commits that it may have to see. The
     /// reader must take its snapshot afterwards.
     pub(crate) async fn await_commits(
@@ -36,7 +76,7 @@ impl Calls {
         self.check_drawn(to, version).await?;
         let now = self.shared.platform.now();
         self.shared.long_reads.on_read(version, self.time(), now);
-        let fates = self.shared.commits.read(to.target.region, version, wanted);
+        let fates = self.state.commits.read(to.target.region, version, wanted);
         for fate in fates {
             tinykv_machine::probe::hit("read_waited_for_a_commit");
             let mut known = pin!(fate.known());
@@ -63,7 +103,7 @@ impl Calls {
         let entry = self.check_here(&to.target)?;
         let term = entry.view().term;
         let leadership = (term, to.target.epoch.version);
-        let timestamps = &self.shared.timestamps;
+        let timestamps = &self.state.timestamps;
         let is_covered = timestamps.covers(to.target.region, leadership);
         if !is_covered && !planted(Mutant::EarlierReadersForgotten) {
             self.draw(to).await?;
@@ -81,12 +121,12 @@ impl Calls {
         timestamp: Timestamp,
     ) -> Result<(), Failed> {
         if !timestamp.is_point()
-            || timestamp <= self.shared.commits.latest()
+            || timestamp <= self.state.commits.latest()
             || planted(Mutant::FutureBelieved)
         {
             return Ok(());
         }
-        let drawn_ms = self.shared.timestamps.time_ms(self.shared.platform.now());
+        let drawn_ms = self.state.timestamps.time_ms(self.shared.platform.now());
         let time_ms = self.time().0.max(drawn_ms);
         if timestamp.physical_ms() <= time_ms.saturating_add(AHEAD_MS_MAX) {
             return Ok(());
@@ -103,12 +143,22 @@ impl Calls {
         let patience = to.deadline.saturating_sub(platform.now());
         let drawn = tokio::select! {
             biased;
-            drawn = self.shared.timestamps.draw(platform.as_ref()) => drawn.ok(),
+            drawn = self.state.timestamps.draw(platform.as_ref()) => drawn.ok(),
             () = platform.sleep(patience) => None,
         };
         // Clients retry after this error.
         let drawn = drawn.ok_or(RegionError::StaleCommand)?;
-        self.shared.commits.raise(drawn);
+        self.state.commits.raise(drawn);
         Ok(drawn)
     }
+}
+
+/// Registers a transaction's commit, and writes the chosen timestamp into the command.
+fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
+    let latest = prewrite.start.max(prewrite.for_update);
+    let earliest = latest.next().max(prewrite.min_commit);
+    let keys = prewrite.mutations.iter().map(|it| it.key.clone());
+    let commit = commits.enter(region, keys.collect(), earliest);
+    prewrite.chosen = commit.timestamp();
+    commit
 }

@@ -12,12 +12,13 @@ use tinykv_transaction::command::{Assertion, LockKeys};
 use tinykv_transaction::record::{Change, Intent, Lock, Value, Version};
 use tinykv_transaction::{Command, Reader, Timestamp};
 
+use super::MvccService;
 use super::commands::Outcome;
 use super::commits::Wanted;
 use super::errors::{deadlock, error};
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
 use crate::serve::lock_waits::{LockWait, Turn};
-use crate::serve::{Calls, Failed};
 
 /// Maximum wait for a locked key, as in TiKV. Clients resolve the lock of a dead transaction only
 /// after the store has responded, and retry if they want to wait longer.
@@ -40,7 +41,7 @@ enum Reservation {
     Deadlock(Vec<LockWait>),
 }
 
-impl Calls {
+impl MvccService {
     /// Acquires pessimistic locks for a transaction, waiting up to `patience` for keys that another
     /// transaction holds.
     async fn lock_keys(
@@ -69,7 +70,7 @@ impl Calls {
             let Some((key, holder)) = locked.filter(|_| now + WAIT_MIN < until) else {
                 return Ok(Reservation::Decided(outcome));
             };
-            let waits = &self.shared.lock_waits;
+            let waits = &self.state.lock_waits;
             let place = match turn.take().filter(|turn| *turn.key() == key) {
                 Some(place) => {
                     place.on_held(holder, now);
@@ -131,9 +132,11 @@ impl Calls {
 }
 
 impl Call for pb::PessimisticLockRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::PessimisticLockResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -185,9 +188,11 @@ impl Call for pb::PessimisticLockRequest {
 }
 
 impl Call for pb::PessimisticRollbackRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::PessimisticRollbackResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;

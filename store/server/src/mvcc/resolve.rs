@@ -26,12 +26,13 @@ use tinykv_transaction::command::CheckStatus;
 use tinykv_transaction::record::{Intent, Lock};
 use tinykv_transaction::{Command, Timestamp};
 
+use super::MvccService;
 use super::commands::Outcome;
 use super::errors::error;
 use crate::context::platform::{RegionAnswer, RegionCall};
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
 
 /// Time for which a missing primary lock is assumed to be in flight, regardless of what a read-only
 /// caller requests. It is the shortest time to live that TiKV's clients give a lock.
@@ -60,7 +61,7 @@ enum Fate {
     Open,
 }
 
-impl Calls {
+impl MvccService {
     /// Returns a transaction's status at its primary key. An expired asynchronous commit is decided
     /// first.
     pub(crate) async fn check_status(
@@ -247,9 +248,11 @@ impl Calls {
 }
 
 impl Call for pb::ResolveLockRequest {
+    type Service = MvccService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::ResolveLockResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;

@@ -21,7 +21,7 @@ use crate::context::platform::Platform;
 
 /// The timestamps that a store has obtained from placement.
 #[derive(Debug, Default)]
-pub struct Timestamps {
+pub(super) struct Timestamps {
     /// The number of calls to placement started so far.
     begun: AtomicU64,
     /// The result of the latest call. The lock is held during a call.
@@ -45,7 +45,7 @@ impl Timestamps {
     ///
     /// # Errors
     /// Fails if placement does not respond.
-    pub async fn draw(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
+    pub(super) async fn draw(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
         let begun = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if last.number <= begun {
@@ -60,14 +60,14 @@ impl Timestamps {
     /// Returns the physical time of the latest timestamp, extrapolated to `now`, in milliseconds,
     /// or zero if there is none. After a failover, placement allocates timestamps slightly ahead of
     /// its clock.
-    pub fn time_ms(&self, now: Duration) -> u64 {
+    pub(super) fn time_ms(&self, now: Duration) -> u64 {
         let time = *self.time.lock();
         time.map_or(0, |(ms, at)| ms + now.saturating_sub(at).as_millis() as u64)
     }
 
     /// Returns whether a timestamp was obtained while leading the region in this term and range
     /// version.
-    pub fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
+    pub(super) fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
         let known = self.leaderships.lock().get(&region).copied();
         known.is_some_and(|it| {
             it.0 == leadership.0
@@ -76,7 +76,7 @@ impl Timestamps {
     }
 
     /// Records that a timestamp was obtained after this leadership began.
-    pub fn cover(&self, region: GroupId, leadership: (Term, u64)) {
+    pub(super) fn cover(&self, region: GroupId, leadership: (Term, u64)) {
         let before = self.leaderships.lock().insert(region, leadership);
         if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {
             tinykv_machine::probe::hit("timestamp_drawn_for_a_new_range");

@@ -22,7 +22,8 @@ use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use tonic::{Status, Streaming};
 
-use crate::serve::Calls;
+use super::services::Services;
+use crate::serve::call::Service;
 
 /// Limit on the bytes of calls in flight on one stream. No further call starts above it.
 const BYTES_MAX: usize = 16 << 20;
@@ -43,16 +44,16 @@ const GROUP_CALLS_MIN: usize = 16;
 
 /// Receives the next message, first waiting while memory is short.
 async fn message(
-    calls: &Calls,
+    services: &Services,
     requests: &mut Streaming<BatchCommandsRequest>,
 ) -> Result<Option<BatchCommandsRequest>, Status> {
-    calls.shared.admission.wait_for_memory().await;
+    services.calls().shared.admission.wait_for_memory().await;
     requests.message().await
 }
 
 /// One stream of calls.
 pub(crate) struct Batch {
-    calls: Arc<Calls>,
+    services: Arc<Services>,
     requests: Streaming<BatchCommandsRequest>,
     /// Whether more requests may arrive.
     open: bool,
@@ -73,9 +74,9 @@ struct Done {
 }
 
 impl Batch {
-    pub(crate) fn new(calls: Calls, requests: Streaming<BatchCommandsRequest>) -> Batch {
+    pub(crate) fn new(services: Services, requests: Streaming<BatchCommandsRequest>) -> Batch {
         Batch {
-            calls: Arc::new(calls),
+            services: Arc::new(services),
             requests,
             open: true,
             is_group_full: false,
@@ -100,7 +101,7 @@ impl Batch {
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
         }
-        let stop = self.calls.shared.stop.clone();
+        let stop = self.services.calls().shared.stop.clone();
         loop {
             self.begin();
             if !self.open && self.running.is_empty() {
@@ -109,7 +110,7 @@ impl Batch {
             tokio::select! {
                 biased;
                 Some(done) = self.running.next() => return Some(Ok(self.group(done))),
-                message = message(&self.calls, &mut self.requests), if self.open && self.waiting.is_empty() => {
+                message = message(&self.services, &mut self.requests), if self.open && self.waiting.is_empty() => {
                     if let Err(status) = self.receive(message) {
                         self.open = false;
                         return Some(Err(status));
@@ -149,10 +150,10 @@ impl Batch {
             };
             let cost = cost(asked.as_ref());
             self.cost += cost;
-            let calls = Arc::clone(&self.calls);
+            let services = Arc::clone(&self.services);
             let call = async move {
                 let answer = match asked {
-                    Some(asked) => calls.carry_out(asked).await,
+                    Some(asked) => services.carry_out(asked).await,
                     None => None,
                 };
                 Done { id, cost, answer }

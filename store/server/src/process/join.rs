@@ -19,8 +19,8 @@ use tinykv_replica::{Birth, StoreId};
 use super::bootstrap::Plan;
 use super::config::Settings;
 use crate::backup::cloning;
+use crate::context::convert::region_to_proto;
 use crate::context::placement::{CallError, Placement, call_failure, directory_failure};
-use crate::serve::convert::region_to_proto;
 
 /// Interval at which the first regions are polled for a leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);

@@ -14,8 +14,8 @@ use tinykv_replica as replica;
 use tonic::codegen::Service;
 use tonic::service::Routes;
 
+use crate::context::convert::{peer_to_proto, region_to_proto};
 use crate::context::placement::Stores;
-use crate::serve::convert::{peer_to_proto, region_to_proto};
 
 /// The routing information that a store has locally.
 pub(crate) struct OwnRegions {

@@ -1,6 +1,7 @@
 //! The services of a store for operators: backups, clones, samples and watchers.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_backup::Cluster;
@@ -14,41 +15,58 @@ use tinykv_proto::store::changes_server::ChangesServer;
 use tonic::service::Routes;
 
 use super::config::Settings;
+use super::hooks::StoreHooks;
+use super::services::Services;
 use crate::backup::cloning;
 use crate::backup::grpc::Backups;
-use crate::regions::reporting::Reporting;
-use crate::serve::Calls;
-use crate::serve::activity::{Activity, Samples};
+use crate::context::StoreContext;
+use crate::feed::Feed;
+use crate::serve::activity::{Activity, ActivityOptions, Samples};
+use crate::serve::call::Service;
 
 /// Timeout for a backup's calls to placement.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Starts the backup schedule. Returns the operator services together with the client services.
 pub(super) fn routes(
-    calls: &Calls,
-    reporting: &Reporting,
+    services: &Services,
+    context: &StoreContext,
+    hooks: &StoreHooks,
     settings: &Settings,
     (addr, credentials, memory): (SocketAddr, &Credentials, u64),
 ) -> Result<Routes, Failure> {
-    let activity = calls.record_in(Activity::new(settings, reporting.store)?);
-    let routes = calls
+    let options = ActivityOptions {
+        slow_log_ms: settings.slow_log_ms,
+        otlp_endpoint: settings.otlp_endpoint.clone(),
+        trace_one_in: settings.trace_one_in,
+    };
+    let activity = services
+        .calls()
+        .record_in(Activity::new(&options, context.store)?);
+    let feed = Feed {
+        context: context.clone(),
+        watchers: Arc::clone(&hooks.watchers),
+    };
+    let routes = services
         .routes()
-        .add_service(ActivityServer::new(Samples::new(
-            activity,
-            reporting.clone(),
-        )))
-        .add_service(ChangesServer::new(reporting.clone()));
+        .add_service(ActivityServer::new(Samples::new(activity, context.clone())))
+        .add_service(ChangesServer::new(feed));
     let link = Link::new_with(
         &super::members(settings),
         CALL_TIME_MAX,
         credentials.clone(),
     );
-    let backups = Backups::new(calls.clone(), reporting.clone(), Cluster::new(link), memory);
-    reporting.platform.spawn(
+    let backups = Backups::new(
+        services.backup.clone(),
+        context.clone(),
+        Cluster::new(link),
+        memory,
+    );
+    context.platform.spawn(
         "backup schedule",
         Box::pin(backups.clone().follow_schedule()),
     );
-    let (cloned, reporting) = (calls.clone(), reporting.clone());
+    let (cloned, context) = (services.backup.clone(), context.clone());
     let parent = Parent {
         data_dir: settings.data_dir.clone(),
         addr,
@@ -56,7 +74,7 @@ pub(super) fn routes(
         resp_addr: settings.resp_addr,
         security: settings.common.security.clone(),
         memory,
-        seed: Box::new(move |request, path, _| cloning::seed(&cloned, &reporting, request, path)),
+        seed: Box::new(move |request, path, _| cloning::seed(&cloned, &context, request, path)),
     };
     Ok(routes
         .add_service(BackupServer::new(backups))

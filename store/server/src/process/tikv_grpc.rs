@@ -9,18 +9,20 @@ use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::batch::Batch;
-use crate::serve::Calls;
+use super::services::Services;
+use crate::regions::split_call::split_region;
+use crate::serve::call::Service;
 
-pub(crate) fn server(calls: Calls) -> TikvServer<Calls> {
-    let message_bytes_max = calls.shared.message_bytes_max;
-    TikvServer::new(calls)
+pub(crate) fn server(services: Services) -> TikvServer<Services> {
+    let message_bytes_max = services.calls().shared.message_bytes_max;
+    TikvServer::new(services)
         .max_decoding_message_size(message_bytes_max)
         .max_encoding_message_size(limits::ANSWER_BYTES_MAX * 2)
         .accept_compressed(CompressionEncoding::Gzip)
 }
 
 #[tonic::async_trait]
-impl Tikv for Calls {
+impl Tikv for Services {
     async fn kv_get(
         &self,
         request: Request<pb::GetRequest>,
@@ -230,7 +232,7 @@ impl Tikv for Calls {
             session.changed(&format!("ask for a split of region {region}"), None);
         }
         Ok(Response::new(
-            self.answer_split_region(request.get_ref()).await,
+            split_region(self.calls(), &self.splitter, request.get_ref()).await,
         ))
     }
 
@@ -238,7 +240,10 @@ impl Tikv for Calls {
         &self,
         mut request: Request<Streaming<tikvpb::BatchCommandsRequest>>,
     ) -> Result<Response<BoxStream<tikvpb::BatchCommandsResponse>>, Status> {
-        let batch = Batch::new(self.on_behalf_of(&mut request), request.into_inner());
+        let batch = Batch::new(
+            self.on_behalf_of(request.extensions_mut().remove()),
+            request.into_inner(),
+        );
         Ok(Response::new(Box::pin(batch.answers())))
     }
 }

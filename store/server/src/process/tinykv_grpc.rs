@@ -7,17 +7,17 @@ use tinykv_proto::store::store_server::{Store, StoreServer};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
-use crate::serve::Calls;
+use super::services::Services;
 
-pub(crate) fn server(calls: Calls) -> StoreServer<Calls> {
-    StoreServer::new(calls)
+pub(crate) fn server(services: Services) -> StoreServer<Services> {
+    StoreServer::new(services)
         .max_decoding_message_size(DECODE_BYTES_MAX)
         .max_encoding_message_size(limits::ANSWER_BYTES_MAX * 2)
         .accept_compressed(CompressionEncoding::Gzip)
 }
 
 #[tonic::async_trait]
-impl Store for Calls {
+impl Store for Services {
     async fn raw_count(
         &self,
         request: Request<pb::RawCountRequest>,

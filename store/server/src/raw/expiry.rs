@@ -33,7 +33,7 @@ use tinykv_node::handle::Target;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Command as Envelope, RegionEpoch, RegionState};
 
-use crate::regions::reporting::Reporting;
+use crate::context::StoreContext;
 
 /// Interval at which the cutoffs are reloaded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -91,7 +91,7 @@ impl Cutoffs {
 
 /// A compaction filter that drops expired values and obsolete versions.
 #[derive(Debug, Default)]
-pub(crate) struct Expiry {
+pub struct Expiry {
     cutoffs: RwLock<Arc<Cutoffs>>,
 }
 
@@ -137,10 +137,10 @@ pub(crate) fn engine_options(expiry: &Arc<Expiry>) -> EngineOptions {
 }
 
 /// Keeps the cutoffs up to date until the store stops.
-pub(crate) async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
-    let platform = reporting.platform.as_ref();
+pub(crate) async fn run(context: StoreContext, expiry: Arc<Expiry>) {
+    let platform = context.platform.as_ref();
     let (mut advanced, mut revisited) = (platform.now(), platform.now());
-    while !reporting.stop.is_requested() {
+    while !context.stop.is_requested() {
         let (filter, lsm) = (Arc::clone(&expiry), platform.lsm().clone());
         match platform.on_pool(move || filter.refresh(&lsm)).await {
             Ok(Ok(())) => {}
@@ -151,7 +151,7 @@ pub(crate) async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
         if now >= advanced + ADVANCE_INTERVAL {
             advanced = now;
             for group in &regions {
-                move_time(&reporting, *group).await;
+                move_time(&context, *group).await;
             }
         }
         if now >= revisited + REVISIT_INTERVAL && !regions.is_empty() {
@@ -160,21 +160,21 @@ pub(crate) async fn run(reporting: Reporting, expiry: Arc<Expiry>) {
         }
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
+            () = context.stop.requested() => return,
             () = platform.sleep(REFRESH_INTERVAL) => {}
         }
     }
 }
 
 /// Advances a region's time if this store leads it. The next attempt is an hour later.
-async fn move_time(reporting: &Reporting, group: GroupId) {
-    let platform = reporting.platform.as_ref();
+async fn move_time(context: &StoreContext, group: GroupId) {
+    let platform = context.platform.as_ref();
     let led = platform.directory().group(group).and_then(|entry| {
         let view = entry.view();
         let state = view.state.as_ref().filter(|_| view.leads)?;
         Some(state.region.epoch)
     });
-    let now = reporting.clock.at(platform.now());
+    let now = context.clock.at(platform.now());
     if let Some(epoch) = led.filter(|_| now > PlacementTime(0)) {
         let deadline = platform.now() + ADVANCE_TIME_MAX;
         let target = Target {

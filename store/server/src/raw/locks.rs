@@ -14,14 +14,13 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tinykv_command::Operation;
 use tinykv_command::locking::{Answer, Decision, Locking, Owner, Status};
-use tinykv_machine::apply::MachineState;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::store::RawLockingRequest;
 
+use super::RawService;
 use crate::context::platform::Platform;
+use crate::serve::Failed;
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
 
 /// Maximum number of regions that one transaction contacts concurrently.
 const REGIONS_AT_ONCE: usize = 16;
@@ -39,19 +38,11 @@ const LOCK_LOST: RegionError = RegionError::Busy {
     wait: Duration::ZERO,
 };
 
-/// Returns a region's machine state as published by its shard, which publishes it after writing the
-/// data and before sending any reply.
-pub(crate) fn published(entry: &RegionEntry) -> MachineState {
-    entry
-        .machine(MachineState::decode)
-        .expect("a replica with a malformed state is not published")
-}
-
 /// Sends commands to the leaders of a transaction's keys.
 pub(crate) struct Participants {
     pub(crate) platform: Arc<dyn Platform>,
     /// Serves the regions that this store leads, without a network call.
-    pub(crate) own: Option<Calls>,
+    pub(crate) own: Option<RawService>,
     /// The deadline for all calls.
     pub(crate) deadline: Duration,
 }

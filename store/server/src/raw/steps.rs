@@ -6,19 +6,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_command::transaction::{StepOutcome, Transacted, Transaction};
 use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_command::{Command, CommandError, Operation, Reply};
+use tinykv_command::{Operation, Reply};
 use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::plan;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
 
+use super::RawService;
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Calls, Failed};
+use crate::serve::request;
 
 impl Call for pb::RawTransactRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawTransactResponse, Failed> {
         let mut context = self.context.unwrap_or_default();
@@ -26,7 +30,7 @@ impl Call for pb::RawTransactRequest {
             context.set_api_version(ApiVersion::V2);
         }
         let to = Destination::new(Some(&context), "", deadline)?;
-        let outcome = calls.transact(&to, decode(&self.command)?).await?;
+        let outcome = calls.transact(&to, request::steps(&self.command)?).await?;
         Ok(pb::RawTransactResponse {
             outcome: outcome.encode(),
             ..pb::RawTransactResponse::default()
@@ -34,7 +38,7 @@ impl Call for pb::RawTransactRequest {
     }
 }
 
-impl Calls {
+impl RawService {
     pub(crate) async fn transact(
         &self,
         to: &Destination,
@@ -48,7 +52,7 @@ impl Calls {
             let found = self.get(to, step.key.clone()).await?;
             return Ok(read(found, step.tells_payload));
         }
-        let in_force = self.shared.told.cluster_version();
+        let in_force = self.shared.cluster.cluster_version();
         let mut operation = plan::transaction(to.space, transaction)?;
         if in_force < Operation::TRANSACTION_FROM {
             operation = plan::swap_of(&operation).ok_or(Refused::ClusterVersion {
@@ -98,15 +102,4 @@ fn swapped(done: bool, existed: bool) -> Transacted {
         number: 0,
         text: Bytes::new(),
     })])
-}
-
-/// Decodes a request's transaction.
-pub(crate) fn decode(command: &Bytes) -> Result<Transaction, Refused> {
-    match Command::decode(command).map_err(Refused::Malformed)? {
-        Command {
-            operation: Operation::Transaction(transaction),
-            ..
-        } => Ok(transaction),
-        _ => Err(Refused::Malformed(CommandError::Operation(0))),
-    }
 }

@@ -7,19 +7,23 @@ use tinykv_command::Reply;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::raw::plan::{self, Pair};
 use tinykv_machine::raw::ranges::Each;
-use tinykv_machine::raw::read::{Order, Values};
+use tinykv_machine::raw::read::Values;
 use tinykv_proto::kvrpcpb as pb;
 
-use super::{Scanning, time_left};
+use super::RawService;
+use super::keys::{Scanning, time_left};
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Calls, Failed};
+use crate::serve::request::{bounded, order};
 
 impl Call for pb::RawGetRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -33,11 +37,13 @@ impl Call for pb::RawGetRequest {
 }
 
 impl Call for pb::RawBatchGetRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchGetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -50,11 +56,13 @@ impl Call for pb::RawBatchGetRequest {
 }
 
 impl Call for pb::RawScanRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawScanResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -82,11 +90,13 @@ impl Call for pb::RawScanRequest {
 }
 
 impl Call for pb::RawBatchScanRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchScanResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -107,11 +117,13 @@ impl Call for pb::RawBatchScanRequest {
 }
 
 impl Call for pb::RawChecksumRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawChecksumResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -129,11 +141,13 @@ impl Call for pb::RawChecksumRequest {
 }
 
 impl Call for pb::RawGetKeyTtlRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetKeyTtlResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -148,9 +162,11 @@ impl Call for pb::RawGetKeyTtlRequest {
 }
 
 impl Call for pb::RawPutRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawPutResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -165,9 +181,11 @@ impl Call for pb::RawPutRequest {
 }
 
 impl Call for pb::RawBatchPutRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchPutResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -191,9 +209,11 @@ impl Call for pb::RawBatchPutRequest {
 }
 
 impl Call for pb::RawDeleteRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawDeleteResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -205,9 +225,11 @@ impl Call for pb::RawDeleteRequest {
 }
 
 impl Call for pb::RawBatchDeleteRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchDeleteResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -218,9 +240,11 @@ impl Call for pb::RawBatchDeleteRequest {
 }
 
 impl Call for pb::RawDeleteRangeRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawDeleteRangeResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -231,9 +255,11 @@ impl Call for pb::RawDeleteRangeRequest {
 }
 
 impl Call for pb::RawCasRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawCasResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -256,37 +282,11 @@ impl Call for pb::RawCasRequest {
     }
 }
 
-pub(crate) fn order(reverse: bool) -> Order {
-    match reverse {
-        false => Order::Forward,
-        true => Order::Reverse,
-    }
-}
-
 fn values(key_only: bool) -> Values {
     match key_only {
         false => Values::Included,
         true => Values::LeftOut,
     }
-}
-
-/// Completes the ranges of a batch scan. As in TiKV, a range without an end extends to the start of
-/// the next range, if that is further along in scan order.
-pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
-    let is_ahead = |next: &Bytes, start: &Bytes| match order {
-        Order::Forward => next > start,
-        Order::Reverse => !next.is_empty() && (start.is_empty() || next < start),
-    };
-    let next = ranges.iter().skip(1).map(|range| range.start_key.clone());
-    let next = next.chain([Bytes::new()]);
-    let ranges = ranges.iter().zip(next).map(|(range, next)| pb::KeyRange {
-        start_key: range.start_key.clone(),
-        end_key: match range.end_key.is_empty() && is_ahead(&next, &range.start_key) {
-            true => next,
-            false => range.end_key.clone(),
-        },
-    });
-    ranges.collect()
 }
 
 fn pairs(found: Vec<(Bytes, Bytes)>) -> Vec<pb::KvPair> {

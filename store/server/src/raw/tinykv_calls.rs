@@ -9,16 +9,19 @@ use tinykv_machine::raw::plan;
 use tinykv_machine::raw::ranges::Range;
 use tinykv_proto::store as pb;
 
-use super::time_left;
+use super::RawService;
+use super::keys::time_left;
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Calls, Failed};
 
 impl Call for pb::RawCountRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawCountResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -36,9 +39,11 @@ impl Call for pb::RawCountRequest {
 }
 
 impl Call for pb::RawIncrementRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawIncrementResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -57,9 +62,11 @@ impl Call for pb::RawIncrementRequest {
 }
 
 impl Call for pb::RawAppendRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawAppendResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -78,9 +85,11 @@ impl Call for pb::RawAppendRequest {
 }
 
 impl Call for pb::RawPutIfRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawPutIfResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -102,9 +111,11 @@ impl Call for pb::RawPutIfRequest {
 }
 
 impl Call for pb::RawRemoveRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawRemoveResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -123,9 +134,11 @@ impl Call for pb::RawRemoveRequest {
 }
 
 impl Call for pb::RawExpireRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawExpireResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
@@ -141,11 +154,13 @@ impl Call for pb::RawExpireRequest {
 }
 
 impl Call for pb::RawGetExpiryRequest {
+    type Service = RawService;
+
     const IS_READ: bool = true;
 
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetExpiryResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;

@@ -15,16 +15,19 @@ use tinykv_machine::space::Space;
 use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
+use super::RawService;
 use super::locks::{Participants, coordinator};
-use super::steps;
+use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
+use crate::serve::request;
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
 
 impl Call for pb::RawWriteRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawWriteResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -38,7 +41,7 @@ impl Call for pb::RawWriteRequest {
             return Ok(response);
         }
         match calls
-            .transact_anywhere(&to, steps::decode(&self.command)?)
+            .transact_anywhere(&to, request::steps(&self.command)?)
             .await
         {
             Err(Failed::Refused(Refused::ClusterVersion {
@@ -52,9 +55,11 @@ impl Call for pb::RawWriteRequest {
 }
 
 impl Call for pb::RawLockingRequest {
+    type Service = RawService;
+
     async fn carry_out(
         self,
-        calls: &Calls,
+        calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawLockingResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
@@ -82,7 +87,7 @@ impl Call for pb::RawLockingRequest {
     }
 }
 
-impl Calls {
+impl RawService {
     async fn transact_anywhere(
         &self,
         to: &Destination,
@@ -116,7 +121,7 @@ impl Calls {
     fn check_locks_allowed(&self, to: &Destination) -> Result<(), Refused> {
         let (needed, in_force) = (
             Operation::PERCOLATOR_FROM,
-            self.shared.told.cluster_version(),
+            self.shared.cluster.cluster_version(),
         );
         match to.space {
             Space::Keyspace => Err(Refused::NotServed("locks on raw keys of a keyspace")),

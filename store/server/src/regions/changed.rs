@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tinykv_node::hooks::Hooks;
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Observed, RegionChange};
+use tinykv_replica::RegionChange;
 use tokio::sync::Notify;
-
-use crate::feed::Watchers;
 
 /// Collects change notifications from the shards, keeping one per region however often it changes.
 #[derive(Debug, Default)]
@@ -16,8 +14,6 @@ pub struct ChangedRegions {
     changed: Mutex<BTreeSet<GroupId>>,
     damaged: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
-    /// The watchers, which receive writes through the same hooks.
-    pub(crate) watchers: Watchers,
 }
 
 impl ChangedRegions {
@@ -44,14 +40,6 @@ impl ChangedRegions {
 }
 
 impl Hooks for ChangedRegions {
-    fn wants_writes(&self) -> bool {
-        !self.watchers.is_empty()
-    }
-
-    fn observed(&self, observed: &Observed) {
-        self.watchers.on_applied(observed);
-    }
-
     fn region_changed(&self, change: &RegionChange) {
         match change {
             RegionChange::Region { state, .. } => self.note(state.region.id),

@@ -34,7 +34,7 @@ use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
-use super::reporting::Reporting;
+use super::RegionsContext;
 use super::reporting::flows::Found;
 use super::splitting::{Places, SplitReason};
 use divide::NotDivided;
@@ -99,25 +99,25 @@ impl Figures {
 }
 
 /// Monitors the traffic of all regions and splits the busy ones, until the store stops.
-pub async fn run(reporting: Reporting, thresholds: Thresholds, figures: Figures) {
+pub async fn run(context: RegionsContext, thresholds: Thresholds, figures: Figures) {
     let mut looker = Looker {
-        reporting,
+        context,
         thresholds,
         figures,
         watches: BTreeMap::new(),
     };
-    while !looker.reporting.stop.is_requested() {
+    while !looker.context.stop.is_requested() {
         looker.look();
         tokio::select! {
             biased;
-            () = looker.reporting.stop.requested() => return,
-            () = looker.reporting.platform.sleep(LOOK_INTERVAL) => {}
+            () = looker.context.stop.requested() => return,
+            () = looker.context.platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
 
 struct Looker {
-    reporting: Reporting,
+    context: RegionsContext,
     thresholds: Thresholds,
     figures: Figures,
     /// Regions that are busy, or recently were.
@@ -126,14 +126,14 @@ struct Looker {
 
 impl Looker {
     fn look(&mut self) {
-        let now = self.reporting.platform.now();
-        let entries = self.reporting.platform.directory().all();
-        let found = self.reporting.flows.look(entries, now);
+        let now = self.context.platform.now();
+        let entries = self.context.platform.directory().all();
+        let found = self.context.flows.look(entries, now);
         self.watches.retain(|_, watch| !watch.is_over(now));
         let mut begun = 0;
         for found in found {
             if found.has_become_busy {
-                self.reporting.changed_regions.note(found.entry.group());
+                self.context.changed_regions.note(found.entry.group());
             }
             begun += usize::from(self.step(&found, now, begun < SPLITS_MAX));
         }
@@ -154,7 +154,7 @@ impl Looker {
         match watch.observe(is_over, may_split, now) {
             Step::Nothing => false,
             Step::Begin => {
-                let seed = self.reporting.platform.env().random_u64();
+                let seed = self.context.platform.env().random_u64();
                 let reservoir = Reservoir::new(SAMPLES_MAX, seed);
                 entry.traffic().watch(reservoir);
                 false
@@ -190,7 +190,7 @@ impl Looker {
     }
 
     fn split(&self, region: Arc<Region>, boundary: RoutingKey, rate: Rate) {
-        let splitter = Arc::clone(&self.reporting.splitter);
+        let splitter = Arc::clone(&self.context.splitter);
         let figures = self.figures.clone();
         let split = async move {
             let group = region.id;
@@ -205,7 +205,7 @@ impl Looker {
                 }
             }
         };
-        self.reporting
+        self.context
             .platform
             .spawn("split by load", Box::pin(split));
     }

@@ -7,62 +7,63 @@ use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::{Refusal, Region};
 
+use super::splitting::Splitter;
 use super::splitting::{NotSplit, Places, SplitReason};
+use crate::context::convert::region_to_proto;
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, convert, outcome};
 
-impl Calls {
-    /// Splits a region before the requested keys. The response lists all resulting regions.
-    pub(crate) async fn answer_split_region(
-        &self,
-        request: &pb::SplitRegionRequest,
-    ) -> pb::SplitRegionResponse {
-        let context = request.context.as_ref();
-        let target = convert::target(context);
-        let asker = convert::space(context).unwrap_or(Space::Plain).asker();
-        let told = |error| pb::SplitRegionResponse {
-            region_error: Some(error),
-            ..pb::SplitRegionResponse::default()
-        };
-        if let Err(error) = self.check_here(&target) {
-            return told(convert::error_to_proto(&error, asker));
-        }
-        let keys = match routing_keys(request) {
-            Ok(keys) => keys,
-            Err(refused) => return told(convert::refusal_to_proto(refused.to_string())),
-        };
-        let (splitter, group) = (&self.shared.splitter, target.region);
-        let places = Places::At(keys);
-        let split = splitter.split(group, None, places, SplitReason::Admin);
-        let parts = match split.await {
-            Ok(parts) => parts,
-            Err(problem) => {
-                return told(match self.region_error(&problem, &target) {
-                    Some(error) => convert::error_to_proto(&error, asker),
-                    None => convert::refusal_to_proto(problem.to_string()),
-                });
-            }
-        };
-        let seen = |region: &Region| convert::region_to_proto(region, asker);
-        pb::SplitRegionResponse {
-            region_error: None,
-            left: parts.first().and_then(|part| seen(part)),
-            right: parts.last().and_then(|part| seen(part)),
-            regions: parts.iter().filter_map(|part| seen(part)).collect(),
-        }
+/// Splits a region before the requested keys. The response lists all resulting regions.
+pub(crate) async fn split_region(
+    calls: &Calls,
+    splitter: &Splitter,
+    request: &pb::SplitRegionRequest,
+) -> pb::SplitRegionResponse {
+    let context = request.context.as_ref();
+    let target = convert::target(context);
+    let asker = convert::space(context).unwrap_or(Space::Plain).asker();
+    let told = |error| pb::SplitRegionResponse {
+        region_error: Some(error),
+        ..pb::SplitRegionResponse::default()
+    };
+    if let Err(error) = calls.check_here(&target) {
+        return told(convert::error_to_proto(&error, asker));
     }
+    let keys = match routing_keys(request) {
+        Ok(keys) => keys,
+        Err(refused) => return told(convert::refusal_to_proto(refused.to_string())),
+    };
 
-    /// Converts a split failure into a region error that clients can act on, if there is one.
-    fn region_error(&self, problem: &NotSplit, target: &Target) -> Option<RegionError> {
-        match problem {
-            NotSplit::NotLed => self.check_here(target).err(),
-            NotSplit::EpochNotMatch(region) => Some(self.epoch_not_match(target, region)),
-            // This refusal has its own message.
-            NotSplit::Refused(Refusal::Split(_)) => None,
-            NotSplit::Refused(refusal) => Some(self.refused(refusal.clone(), target)),
-            NotSplit::Undetermined(doubt) => Some(outcome::undetermined(*doubt)),
-            _ => None,
+    let places = Places::At(keys);
+    let split = splitter.split(target.region, None, places, SplitReason::Admin);
+    let parts = match split.await {
+        Ok(parts) => parts,
+        Err(problem) => {
+            return told(match region_error(calls, &problem, &target) {
+                Some(error) => convert::error_to_proto(&error, asker),
+                None => convert::refusal_to_proto(problem.to_string()),
+            });
         }
+    };
+    let seen = |region: &Region| region_to_proto(region, asker);
+    pb::SplitRegionResponse {
+        region_error: None,
+        left: parts.first().and_then(|part| seen(part)),
+        right: parts.last().and_then(|part| seen(part)),
+        regions: parts.iter().filter_map(|part| seen(part)).collect(),
+    }
+}
+
+/// Converts a split failure into a region error that clients can act on, if there is one.
+fn region_error(calls: &Calls, problem: &NotSplit, target: &Target) -> Option<RegionError> {
+    match problem {
+        NotSplit::NotLed => calls.check_here(target).err(),
+        NotSplit::EpochNotMatch(region) => Some(calls.epoch_not_match(target, region)),
+        // This refusal has its own message.
+        NotSplit::Refused(Refusal::Split(_)) => None,
+        NotSplit::Refused(refusal) => Some(calls.refused(refusal.clone(), target)),
+        NotSplit::Undetermined(doubt) => Some(outcome::undetermined(*doubt)),
+        _ => None,
     }
 }
 

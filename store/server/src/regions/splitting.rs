@@ -28,10 +28,10 @@ use tinykv_proto::pdpb::{self, SplitRefusal};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Answer, Doubt, Outcome, Refusal, Region, RegionEpoch, SplitIds};
 
-use super::reporting::ChangedRegions;
+use super::changed::ChangedRegions;
+use crate::context::convert::region_to_proto;
 use crate::context::placement::CallError;
 use crate::context::platform::Platform;
-use crate::serve::convert::region_to_proto;
 
 pub use pdpb::SplitReason;
 

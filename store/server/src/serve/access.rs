@@ -10,11 +10,9 @@ use tinykv_access::Level::{self, Admin, Read, Write};
 use tinykv_machine::space::Space;
 use tinykv_process::security::{Denial, Session};
 use tinykv_proto::{backup, kvrpcpb as pb, store};
-use tonic::Request;
 
+use super::request::{self, bounded, order};
 use super::{Calls, convert};
-use crate::raw::steps;
-use crate::raw::tikv_calls::{bounded, order};
 
 /// A request whose caller can be authorized before anything is read or proposed.
 pub trait Guarded {
@@ -26,15 +24,6 @@ pub trait Guarded {
 }
 
 impl Calls {
-    /// Returns a handle that acts on behalf of the request's caller. Only the store's own requests
-    /// have no caller.
-    pub(crate) fn on_behalf_of<T>(&self, request: &mut Request<T>) -> Calls {
-        Calls {
-            shared: self.shared.clone(),
-            session: request.extensions_mut().remove(),
-        }
-    }
-
     pub(crate) fn authorize<G: Guarded>(&self, request: &G) -> Result<(), Denial> {
         match &self.session {
             Some(session) if !session.guard().is_open() => request
@@ -79,7 +68,7 @@ impl Needs<'_> {
     /// Authorizes a transaction's reads and writes. An undecodable command is refused later, as
     /// malformed.
     fn transaction(&self, command: &Bytes) -> Result<(), Denial> {
-        steps::decode(command).map_or(self.0.check_known(), |transaction| {
+        request::steps(command).map_or(self.0.check_known(), |transaction| {
             self.keys(Read, transaction.keys())?;
             self.keys(
                 Write,

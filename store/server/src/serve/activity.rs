@@ -7,19 +7,20 @@ mod samples;
 mod traces;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use tinykv_client::Address;
 use tinykv_env::Env;
 use tinykv_process::failure::Failure;
 use tinykv_process::security::Session;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
-use crate::process::config::Settings;
 use latencies::Latencies;
 use traces::Traces;
 
@@ -71,14 +72,22 @@ pub(crate) struct Served<'a> {
     pub(crate) failure: Option<&'static str>,
 }
 
+/// The settings of the slow log and of traces.
+pub(crate) struct ActivityOptions {
+    pub(crate) slow_log_ms: u64,
+    /// The collector that receives traces. Without one, no call is traced.
+    pub(crate) otlp_endpoint: Option<Address>,
+    pub(crate) trace_one_in: NonZeroU64,
+}
+
 impl Activity {
-    pub(crate) fn new(settings: &Settings, store: StoreId) -> Result<Activity, Failure> {
-        let traces = |address| Traces::new(address, settings.trace_one_in, store);
+    pub(crate) fn new(options: &ActivityOptions, store: StoreId) -> Result<Activity, Failure> {
+        let traces = |address| Traces::new(address, options.trace_one_in, store);
         Ok(Activity {
             latencies: Arc::default(),
-            slow: Duration::from_millis(settings.slow_log_ms),
+            slow: Duration::from_millis(options.slow_log_ms),
             slow_lines: Mutex::default(),
-            traces: settings.otlp_endpoint.as_ref().map(traces).transpose()?,
+            traces: options.otlp_endpoint.as_ref().map(traces).transpose()?,
             calls: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             callers: Mutex::default(),

@@ -1,7 +1,7 @@
 //! The handling of one call, from its request message to its response message.
 //!
 //! Each request is decoded, planned, executed and answered in one place, its [`Call::carry_out`].
-//! If that fails, [`Calls::respond`] builds the response from the failure, as `error_fields`
+//! If that fails, `respond` builds the response from the failure, as `error_fields`
 //! describes.
 
 use std::future::Future;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use tinykv_keys::Asker;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::space::Space;
+use tinykv_process::security::Session;
 use tinykv_proto::kvrpcpb::Context;
 use tinykv_proto::{backup, kvrpcpb as pb, store};
 use tinykv_raft::GroupId;
@@ -38,8 +39,20 @@ pub trait Message {
     }
 }
 
+/// The handle of a feature: [`Calls`] together with the feature's own state.
+pub trait Service: Sync + 'static {
+    /// Returns the read and write paths that all features share.
+    fn calls(&self) -> &Calls;
+
+    /// Returns a handle that acts with the grants of `session`. Only the store's own requests have none.
+    fn on_behalf_of(&self, session: Option<Session>) -> Self;
+}
+
 /// A request that the store serves.
 pub trait Call: Message + Guarded {
+    /// The feature that executes the call.
+    type Service: Service;
+
     /// Whether the call is recorded in the latencies and the slow log.
     const IS_TIMED: bool = true;
 
@@ -49,79 +62,78 @@ pub trait Call: Message + Guarded {
     /// Executes the request.
     fn carry_out(
         self,
-        calls: &Calls,
+        service: &Self::Service,
         deadline: Duration,
     ) -> impl Future<Output = Result<Self::Response, Failed>> + Send;
 }
 
-impl Calls {
-    /// Serves a unary gRPC call.
-    pub(crate) async fn serve<C: Call>(
-        &self,
-        mut request: Request<C>,
-    ) -> Result<Response<C::Response>, Status> {
-        let execution_ms = execution_ms(request.get_ref().context());
-        let patience = deadline::patience(request.metadata(), execution_ms);
-        let deadline = self.deadline(patience);
-        let calls = self.on_behalf_of(&mut request);
-        let response = calls.respond(request.into_inner(), deadline).await;
-        response.map(Response::new)
-    }
+/// Serves a unary gRPC call.
+pub(crate) async fn serve<C: Call>(
+    service: &C::Service,
+    mut request: Request<C>,
+) -> Result<Response<C::Response>, Status> {
+    let execution_ms = execution_ms(request.get_ref().context());
+    let patience = deadline::patience(request.metadata(), execution_ms);
+    let deadline = service.calls().deadline(patience);
+    let service = service.on_behalf_of(request.extensions_mut().remove());
+    let response = respond(&service, request.into_inner(), deadline).await;
+    response.map(Response::new)
+}
 
-    /// Serves a call that has no gRPC metadata.
-    ///
-    /// # Errors
-    /// Returns a status for a failure that the response cannot carry, such as unreadable data.
-    pub async fn answer<C: Call>(&self, call: C) -> Result<C::Response, Status> {
-        // Without metadata, only the context can supply the client's timeout.
-        let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
-        self.respond(call, self.deadline(patience)).await
-    }
+/// Serves a call that has no gRPC metadata.
+///
+/// # Errors
+/// Returns a status for a failure that the response cannot carry, such as unreadable data.
+pub(crate) async fn answer<C: Call>(service: &C::Service, call: C) -> Result<C::Response, Status> {
+    // Without metadata, only the context can supply the client's timeout.
+    let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
+    respond(service, call, service.calls().deadline(patience)).await
+}
 
-    /// Authorizes and executes a call, and builds the response from its result or its failure.
-    pub(crate) async fn respond<C: Call>(
-        &self,
-        call: C,
-        deadline: Duration,
-    ) -> Result<C::Response, Status> {
-        self.authorize(&call)?;
-        let asker = call.asker();
-        let (id, region) = call
-            .context()
-            .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
-        let platform = &self.shared.platform;
-        let mut served = self
-            .shared
-            .activity
-            .get()
-            .filter(|_| C::IS_TIMED)
-            .map(|activity| Served {
-                activity,
-                env: platform.env(),
-                session: self.session.as_ref(),
-                name: C::NAME,
-                is_read: C::IS_READ,
-                id,
+/// Authorizes and executes a call, and builds the response from its result or its failure.
+async fn respond<C: Call>(
+    service: &C::Service,
+    call: C,
+    deadline: Duration,
+) -> Result<C::Response, Status> {
+    let calls = service.calls();
+    calls.authorize(&call)?;
+    let asker = call.asker();
+    let (id, region) = call
+        .context()
+        .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
+    let platform = &calls.shared.platform;
+    let mut served = calls
+        .shared
+        .activity
+        .get()
+        .filter(|_| C::IS_TIMED)
+        .map(|activity| Served {
+            activity,
+            env: platform.env(),
+            session: calls.session.as_ref(),
+            name: C::NAME,
+            is_read: C::IS_READ,
+            id,
+            region,
+            begun: platform.now(),
+            failure: Some("the client has hung up"),
+        });
+    let outcome = call.carry_out(service, deadline).await;
+    if let Some(served) = &mut served {
+        served.failure = outcome.as_ref().err().map(Failed::summary);
+    }
+    outcome.or_else(|failed| {
+        if platform.directory().group(region).is_some() {
+            platform.directory().timeline().record(
                 region,
-                begun: platform.now(),
-                failure: Some("the client has hung up"),
-            });
-        let outcome = call.carry_out(self, deadline).await;
-        if let Some(served) = &mut served {
-            served.failure = outcome.as_ref().err().map(Failed::summary);
+                "refusal",
+                failed.summary(),
+                platform.now(),
+            );
         }
-        outcome.or_else(|failed| {
-            if platform.directory().group(region).is_some() {
-                platform.directory().timeline().record(
-                    region,
-                    "refusal",
-                    failed.summary(),
-                    platform.now(),
-                );
-            }
-            failed.tell(asker).map(C::Response::from)
-        })
-    }
+        failed.tell(asker).map(C::Response::from)
+    })
 }
 
 /// Returns the timeout in a request's context in milliseconds, or 0 if it has none.

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tinykv_keys::Asker;
 use tinykv_machine::limits::Refused;
-use tinykv_machine::space::{self, Space};
-use tinykv_proto::{errorpb, kvrpcpb, metapb, pdpb};
+use tinykv_machine::space::Space;
+use tinykv_proto::{errorpb, kvrpcpb};
 use tinykv_raft::{GroupId, PeerId, Term};
-use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
-use tinykv_transaction::Timestamp;
+use tinykv_replica::{Region, StoreId};
 
 use super::routing::{RegionError, Target};
+use crate::context::convert::{epoch, peer_to_proto, region_to_proto};
 
 /// Extracts a request's target from its context. Missing fields become 0, which matches nothing.
 pub fn target(context: Option<&kvrpcpb::Context>) -> Target {
@@ -39,55 +38,6 @@ pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
         V2 => Ok(Space::Keyspace),
         other => Err(Refused::ApiVersion(other)),
     }
-}
-
-/// Converts a timestamp from placement's wire format.
-pub fn timestamp(told: pdpb::Timestamp) -> Timestamp {
-    Timestamp::new(told.physical.unsigned_abs(), told.logical.unsigned_abs())
-}
-
-pub(crate) fn epoch(epoch: Option<metapb::RegionEpoch>) -> RegionEpoch {
-    let epoch = epoch.unwrap_or_default();
-    RegionEpoch {
-        conf_ver: epoch.conf_ver,
-        version: epoch.version,
-    }
-}
-
-pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
-    metapb::RegionEpoch {
-        conf_ver: epoch.conf_ver,
-        version: epoch.version,
-    }
-}
-
-/// Converts a peer to its wire format.
-pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
-    let role = match peer.role {
-        PeerRole::Voter => metapb::PeerRole::Voter,
-        PeerRole::Learner => metapb::PeerRole::Learner,
-        PeerRole::IncomingVoter => metapb::PeerRole::IncomingVoter,
-        PeerRole::DemotingVoter | PeerRole::LeavingVoter => metapb::PeerRole::DemotingVoter,
-    };
-    metapb::Peer {
-        id: peer.id.0,
-        store_id: peer.store.0,
-        role: role.into(),
-        is_witness: false,
-    }
-}
-
-/// Converts a region to its wire format, with bounds in the form that the client sees. Returns
-/// `None` if the region is empty in that view.
-pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
-    let bounds = space::bounds(region).seen_by(asker)?;
-    Some(metapb::Region {
-        id: region.id.0,
-        start_key: Bytes::from(bounds.start),
-        end_key: Bytes::from(bounds.end),
-        region_epoch: Some(epoch_to_proto(region.epoch)),
-        peers: region.peers.iter().copied().map(peer_to_proto).collect(),
-    })
 }
 
 /// Converts a region error to its wire format, with the details that the client needs to retry.

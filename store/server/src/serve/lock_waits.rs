@@ -4,7 +4,7 @@
 //! transaction goes first, so none starves, and releasing a lock wakes only the first waiter. A
 //! wakeup may be spurious, or may be missed if the lock was released on another store. Waiters
 //! therefore also retry periodically, and this state is safe to lose. A wait also ends when it is
-//! found to be part of a [deadlock](crate::mvcc::deadlocks).
+//! found to be part of a deadlock (`mvcc::deadlocks`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use super::blocked::Waiter;
 use super::metrics::Kind;
 use super::routing::{Here, RegionError, Target, check_leader};
 use super::{Calls, Failed};
-use crate::raw::locks::published;
+use crate::context::background::published;
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
 /// unless more values expire meanwhile.

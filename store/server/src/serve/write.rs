@@ -12,10 +12,8 @@ use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target as Address;
-use tinykv_raft::{GroupId, Term};
+use tinykv_raft::Term;
 use tinykv_replica::{Answer, Command as Envelope, Doubt, Outcome, StoreId};
-use tinykv_transaction::Command as Percolator;
-use tinykv_transaction::command::Prewrite;
 
 use super::admission::frees_space;
 use super::metrics::Kind;
@@ -23,19 +21,15 @@ use super::read::addressed;
 use super::routing::{RegionError, Target};
 use super::{Calls, Failed, load, outcome};
 use crate::context::platform::{Platform, PlatformFuture};
-use crate::mvcc::commits::{OpenCommit, OpenCommits};
 
 /// Suggested retry delay while a store with a full disk transfers its leaderships.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
 
-/// The leader's state for a commit whose timestamp it chooses.
-pub(crate) struct Chooser {
-    /// The command is proposed in this term or not at all.
-    pub(crate) term: Term,
-    /// The registered commit, if the command already has its timestamp. A prewrite gets one when it
-    /// is proposed.
-    pub(crate) entered: Option<OpenCommit>,
-}
+/// A value that must live until the outcome of a command is known.
+pub(crate) type Guard = Box<dyn Send>;
+
+/// Completes an operation immediately before it is proposed, without changing its encoded length.
+pub(crate) type Finish<'a> = Box<dyn FnOnce(&mut Operation) -> Option<Guard> + Send + 'a>;
 
 impl Calls {
     /// Returns the placement time, for commands that depend on it. Requests with a time to live are
@@ -58,23 +52,37 @@ impl Calls {
         outcome
     }
 
-    /// Like `write`, for a commit whose timestamp this store chooses.
-    pub(crate) async fn write_commit(
+    /// Like `write`, but the command is proposed in `term` or not at all. The guard that `finish`
+    /// returns is kept until the outcome is known, even after the deadline.
+    pub(crate) async fn write_in_term(
         &self,
         target: &Target,
         operation: Operation,
         deadline: Duration,
-        chooser: Chooser,
+        term: Term,
+        finish: Finish<'_>,
     ) -> Result<Reply, Failed> {
         let command = Command {
             now: PlacementTime(0),
             operation,
         };
         let outcome = self
-            .try_write(target, command, deadline, Some(chooser))
+            .try_write(target, command, deadline, Some((term, finish)))
             .await;
         self.count(Kind::Write, &outcome);
         outcome
+    }
+
+    pub(crate) fn is_paused(&self, operation: &Operation) -> bool {
+        self.shared
+            .pauses
+            .holds(operation, || self.shared.platform.now())
+    }
+
+    async fn await_pause(&self, operation: &Operation) {
+        while self.is_paused(operation) {
+            self.shared.platform.sleep(Duration::from_millis(1)).await;
+        }
     }
 
     async fn try_write(
@@ -82,7 +90,7 @@ impl Calls {
         target: &Target,
         mut command: Command,
         deadline: Duration,
-        chooser: Option<Chooser>,
+        in_term: Option<(Term, Finish<'_>)>,
     ) -> Result<Reply, Failed> {
         let operation = &command.operation;
         if self.is_paused(operation) {
@@ -104,14 +112,8 @@ impl Calls {
         let patience = deadline.saturating_sub(self.shared.platform.now());
         let sleep = |time| self.shared.platform.sleep(time);
         let permit = self.shared.admission.admit(len, patience, sleep).await?;
-        let term = chooser.as_ref().map(|it| it.term);
-        // Choose the timestamp just before proposing, so that the commit stays open only briefly.
-        let commit = match &mut command.operation {
-            Operation::Percolator(Percolator::Prewrite(prewrite)) if term.is_some() => {
-                Some(choose(&self.shared.commits, target.region, prewrite))
-            }
-            _ => chooser.and_then(|it| it.entered),
-        };
+        let (term, finish) = in_term.unzip();
+        let commit = finish.and_then(|finish| finish(&mut command.operation));
         let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
         drop(command);
         let platform = &self.shared.platform;
@@ -179,16 +181,6 @@ impl Drop for Proposal<'_> {
             self.platform.spawn("write", Box::pin(outcome.map(drop)));
         }
     }
-}
-
-/// Registers a transaction's commit, and writes the chosen timestamp into the command.
-fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
-    let latest = prewrite.start.max(prewrite.for_update);
-    let earliest = latest.next().max(prewrite.min_commit);
-    let keys = prewrite.mutations.iter().map(|it| it.key.clone());
-    let commit = commits.enter(region, keys.collect(), earliest);
-    prewrite.chosen = commit.timestamp();
-    commit
 }
 
 /// Returns the error for a write that needs space on a full disk. The error is retryable while

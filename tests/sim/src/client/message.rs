@@ -6,7 +6,7 @@ use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
 use tinykv_proto::{backup, kvrpcpb, store};
-use tinykv_store::serve::Calls;
+use tinykv_store::process::services::Services;
 use tonic::Status;
 
 /// An encoded request to a store, or its encoded response.
@@ -60,14 +60,14 @@ macro_rules! methods {
             /// response.
             pub(crate) async fn serve(
                 self,
-                calls: &Calls,
+                services: &Services,
                 bytes: Bytes,
             ) -> Result<Bytes, Status> {
                 match self {
                     $(Method::$name => {
                         let decoded = <$request>::decode(bytes);
                         let request = decoded.expect("what was encoded can be decoded");
-                        let response = calls.answer(request).await?;
+                        let response = services.answer(request).await?;
                         Ok(Bytes::from(response.encode_to_vec()))
                     }),*
                 }

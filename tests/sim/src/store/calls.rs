@@ -24,10 +24,10 @@ impl Store {
                 method,
                 bytes,
             } = packet;
-            let (calls, platform) = (life.calls.clone(), life.platform.clone());
+            let (services, platform) = (life.services.clone(), life.platform.clone());
             let writes = platform.writes.clone();
             let serve = Box::pin(async move {
-                let syscall = match method.serve(&calls, bytes).await {
+                let syscall = match method.serve(&services, bytes).await {
                     Ok(bytes) => Syscall::Answer(Packet {
                         mark,
                         method,

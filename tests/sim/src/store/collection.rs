@@ -47,7 +47,7 @@ impl Store {
     /// a real process.
     pub(super) fn refresh_collection(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
-        let (_, cleared) = life.reporting.told.history();
+        let (_, cleared) = life.reporting.cluster.history();
         if cleared.is_point() && context.random.chance(REFRESH_ONE_IN) {
             let lsm = &life.platform.lsm;
             let _the_cutoffs_may_stay = self.collection.expiry.refresh(lsm);

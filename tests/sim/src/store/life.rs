@@ -20,11 +20,13 @@ use tinykv_process::spawn::Fatal;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
+use tinykv_store::context::StoreContext;
 use tinykv_store::context::clock::PlacementClock;
+use tinykv_store::context::cluster::ClusterState;
+use tinykv_store::context::intervals::Intervals;
+use tinykv_store::process::services::Services;
+use tinykv_store::regions::RegionsContext;
 use tinykv_store::regions::load_split::watch::Thresholds;
-use tinykv_store::regions::reporting::{ChangedRegions, Flows, Intervals, Reporting, Told};
-use tinykv_store::regions::splitting::Splitter;
-use tinykv_store::regions::splitting::sizes::Sizes;
 use tinykv_store::serve::Calls;
 
 use super::super::envelope::{CLUSTER, starts};
@@ -55,8 +57,8 @@ const MEMORY_BYTES: u64 = 1 << 30;
 /// The production tasks and services of a running store.
 pub(super) struct Life {
     pub(super) runtime: Runtime<Watched<StoreMachine>>,
-    pub(super) reporting: Reporting,
-    pub(super) calls: Calls,
+    pub(super) reporting: RegionsContext,
+    pub(super) services: Services,
     pub(super) platform: Arc<SimPlatform>,
     /// The failure that requires the process to exit permanently.
     failure: Arc<Mutex<Option<Failure>>>,
@@ -89,34 +91,27 @@ impl Life {
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
-        let changed_regions = Arc::new(ChangedRegions::default());
-        let time_max = INTERVALS.order_time_max;
-        let splitter = Splitter::new(platform.clone(), Arc::clone(&changed_regions), time_max);
-        let reporting = Reporting {
+        let reporting = StoreContext {
             platform: platform.clone(),
             store: host.id,
             data_dir: PathBuf::new(),
             intervals: INTERVALS,
             clock: Arc::new(PlacementClock::default()),
-            changed_regions,
-            told: Arc::new(Told::new(open(env, host.id).record())),
-            splitter: Arc::new(splitter),
-            sizes: Arc::new(Sizes::default()),
-            flows: Arc::new(Flows::default()),
-            lock_waits: Arc::default(),
+            cluster: Arc::new(ClusterState::new(open(env, host.id).record())),
             long_reads: Arc::default(),
             stop: Stop::new(),
             fatal: Fatal::new(move |failure| {
                 *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
             }),
         };
+        let reporting = RegionsContext::new(reporting, Arc::default());
         let shares = Shares::of(MEMORY_BYTES);
         let memories = (&shares, Memory::new(&shares));
         let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories);
         Life {
             runtime: Runtime::new(syscalls),
+            services: Services::new(calls, &reporting),
             reporting,
-            calls,
             platform,
             failure,
             reach: Reach::default(),
@@ -128,7 +123,8 @@ impl Life {
     /// Starts registering with placement and reporting to it. The cluster must be bootstrapped.
     pub(super) fn join(&mut self, log_was_damaged: bool) {
         let reporting = self.reporting.clone();
-        self.runtime.spawn(live(reporting, log_was_damaged));
+        self.runtime
+            .spawn(live(reporting, self.services.clone(), log_was_damaged));
     }
 
     /// Runs the tasks until all are blocked. Returns the fatal failure, if one occurred.
@@ -215,13 +211,17 @@ impl Life {
 }
 
 /// Registers the store and starts its background tasks, once it has an identity.
-async fn live(reporting: Reporting, log_was_damaged: bool) {
-    if let Err(failure) = join(&reporting, log_was_damaged).await {
+async fn live(reporting: RegionsContext, services: Services, log_was_damaged: bool) {
+    if let Err(failure) = join(&reporting, &services, log_was_damaged).await {
         reporting.fatal.report(failure);
     }
 }
 
-async fn join(reporting: &Reporting, log_was_damaged: bool) -> Result<(), Failure> {
+async fn join(
+    reporting: &RegionsContext,
+    services: &Services,
+    log_was_damaged: bool,
+) -> Result<(), Failure> {
     let card = metapb::Store {
         id: reporting.store.0,
         address: address(reporting.store),
@@ -231,7 +231,7 @@ async fn join(reporting: &Reporting, log_was_damaged: bool) -> Result<(), Failur
         if log_was_damaged {
             reporting.tell_new_peers().await?;
         }
-        for (name, task) in reporting.tasks(0, Thresholds::default()) {
+        for (name, task) in services.tasks(reporting, 0, Thresholds::default()) {
             reporting.platform.spawn(name, task);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tinykv_keys::Asker;
 use tinykv_raft::{GroupId, LeaderPriority};
 use tinykv_replica::{PeerRole, Region};
-use tinykv_store::serve::convert::region_to_proto;
+use tinykv_store::context::convert::region_to_proto;
 
 use super::super::event::SimEvent;
 use super::super::network::Weather;

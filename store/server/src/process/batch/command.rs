@@ -8,13 +8,14 @@ use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
 use tonic::Code;
 
+use crate::process::services::Services;
+use crate::serve::Told;
 use crate::serve::call::Call;
-use crate::serve::{Calls, Told};
 
 /// Maximum delay that an `Empty` call may request.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-impl Calls {
+impl Services {
     /// Executes one call and returns a response of the same type, or `None` if there is no call.
     pub(super) async fn carry_out(&self, asked: Asked) -> Option<Answer> {
         Some(match asked {
@@ -84,7 +85,10 @@ impl Calls {
     /// response. A status would end the stream for all calls on it.
     ///
     /// The future is boxed, so that a get does not carry and copy the state of the largest call.
-    fn respond_on_stream<C: Call>(&self, call: C) -> impl Future<Output = C::Response> {
+    fn respond_on_stream<C: Call>(&self, call: C) -> impl Future<Output = C::Response>
+    where
+        Services: AsRef<C::Service>,
+    {
         Box::pin(self.answer(call)).unwrap_or_else(|status| {
             if matches!(
                 status.code(),

@@ -18,10 +18,10 @@ use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
 use tinykv_replica::Region;
 
-use super::{FINISH_TIME_MAX, Participants, published};
+use super::{FINISH_TIME_MAX, Participants};
+use crate::context::StoreContext;
+use crate::context::background::{look, propose, published};
 use crate::context::platform::Platform;
-use crate::mvcc::gc::{look, propose};
-use crate::regions::reporting::Reporting;
 
 /// Number of sweeps per lock lifetime.
 const SWEEPS_PER_LIFE: u32 = 4;
@@ -45,15 +45,15 @@ struct Remains {
 }
 
 /// Sweeps periodically until the store stops.
-pub(crate) async fn run(reporting: Reporting) {
-    let (platform, life) = (&reporting.platform, reporting.intervals.raw_lock_life);
+pub(crate) async fn run(context: StoreContext) {
+    let (platform, life) = (&context.platform, context.intervals.raw_lock_life);
     let mut first_seen = BTreeMap::<Owner, Duration>::new();
     let (mut tasks, mut ending) = (FuturesUnordered::new(), BTreeSet::new());
     let mut pause = platform.sleep(life / SWEEPS_PER_LIFE);
     loop {
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
+            () = context.stop.requested() => return,
             Some(owner) = tasks.next() => {
                 ending.remove(&owner);
                 continue;

@@ -69,14 +69,14 @@ fn per_s(count: u64, time: Duration) -> u64 {
 /// The last reported traffic counters of a region or a store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Telling {
-    told: Option<(Flow, Duration)>,
+    reported: Option<(Flow, Duration)>,
 }
 
 impl Telling {
     /// Returns the traffic since the last report, or `None` if there was no report or it is too
     /// recent.
     pub fn tell(&self, flow: Flow, now: Duration) -> Option<Interval> {
-        let (before, at) = self.told?;
+        let (before, at) = self.reported?;
         let time = now.saturating_sub(at);
         let flow = flow.since(&before);
         (time >= TOLD_INTERVAL_MIN).then_some(Interval { flow, time })
@@ -84,12 +84,12 @@ impl Telling {
 
     /// Records that all traffic up to `now` was reported.
     pub fn note(&mut self, flow: Flow, now: Duration) {
-        self.told = Some((flow, now));
+        self.reported = Some((flow, now));
     }
 
     /// Returns whether nothing has been reported yet.
     pub fn is_new(&self) -> bool {
-        self.told.is_none()
+        self.reported.is_none()
     }
 }
 

@@ -5,8 +5,8 @@ use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Peer, PeerChange, PeerRole, Region, RegionEpoch, StoreId};
 
+use crate::context::convert::epoch;
 use crate::regions::splitting::Places;
-use crate::serve::convert::epoch;
 
 /// An order for one region.
 #[derive(Clone, Debug)]

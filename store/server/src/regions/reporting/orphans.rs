@@ -18,24 +18,24 @@ use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::GroupStatus;
 
-use super::Reporting;
 use crate::context::placement::CallError;
+use crate::regions::RegionsContext;
 
 /// Searches for orphans periodically until the store stops.
-pub(super) async fn run(reporting: Reporting) {
+pub(crate) async fn run(context: RegionsContext) {
     let mut leaderless = BTreeMap::new();
-    while !reporting.stop.is_requested() {
+    while !context.stop.is_requested() {
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
-            () = reporting.platform.sleep(reporting.intervals.orphan_search) => {}
+            () = context.stop.requested() => return,
+            () = context.platform.sleep(context.intervals.orphan_search) => {}
         }
-        let now = reporting.platform.now();
-        for (group, peer) in long_leaderless(&reporting, &mut leaderless, now) {
-            ask(&reporting, group, |status| status.peer.id == peer).await;
+        let now = context.platform.now();
+        for (group, peer) in long_leaderless(&context, &mut leaderless, now) {
+            ask(&context, group, |status| status.peer.id == peer).await;
         }
-        for group in reporting.changed_regions.damaged() {
-            ask(&reporting, GroupId(group), |status| status.damaged).await;
+        for group in context.changed_regions.damaged() {
+            ask(&context, GroupId(group), |status| status.damaged).await;
         }
     }
 }
@@ -43,11 +43,11 @@ pub(super) async fn run(reporting: Reporting) {
 /// Returns the peers that have had no leader for a long time. `since` tracks when each was first
 /// seen without one.
 fn long_leaderless(
-    reporting: &Reporting,
+    context: &RegionsContext,
     since: &mut BTreeMap<(GroupId, PeerId), Duration>,
     now: Duration,
 ) -> Vec<(GroupId, PeerId)> {
-    let without = reporting
+    let without = context
         .platform
         .directory()
         .all()
@@ -62,14 +62,14 @@ fn long_leaderless(
     *since = seen;
     let long = since
         .iter()
-        .filter(|(_, first)| now >= **first + reporting.intervals.leaderless);
+        .filter(|(_, first)| now >= **first + context.intervals.leaderless);
     long.map(|(peer, _)| *peer).collect()
 }
 
 /// Checks a group's local peer with placement, and destroys it if it matches `is_meant` and is an
 /// orphan.
-async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStatus) -> bool) {
-    let known = match look_up(reporting, group).await {
+async fn ask(context: &RegionsContext, group: GroupId, is_meant: impl Fn(&GroupStatus) -> bool) {
+    let known = match look_up(context, group).await {
         Ok(Some(known)) => known,
         Ok(None) => return,
         Err(error) => {
@@ -77,12 +77,12 @@ async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStat
             return;
         }
     };
-    let status = reporting.platform.status(group).await;
+    let status = context.platform.status(group).await;
     let Some(status) = status.filter(is_meant) else {
         return;
     };
     let peer = status.peer.id;
-    let directory = reporting.platform.directory();
+    let directory = context.platform.directory();
     // A peer that has no region state yet counts as being behind.
     let version_here = |other| {
         let view = directory.group(other)?.view();
@@ -91,21 +91,21 @@ async fn ask(reporting: &Reporting, group: GroupId, is_meant: impl Fn(&GroupStat
     };
     if is_orphan(group, &status, &known, version_here) {
         tracing::info!(%group, %peer, "destroying a peer that its region no longer has");
-        reporting.platform.destroy(group, peer);
+        context.platform.destroy(group, peer);
     }
 }
 
 /// Looks up a region at placement, or, if it is unknown, the region that holds its first key.
 async fn look_up(
-    reporting: &Reporting,
+    context: &RegionsContext,
     group: GroupId,
 ) -> Result<Option<metapb::Region>, CallError> {
-    let known = reporting.platform.region(group).await?;
+    let known = context.platform.region(group).await?;
     if known.is_some() {
         return Ok(known);
     }
-    match reporting.platform.status(group).await {
-        Some(status) => reporting.platform.region_at(&status.start).await,
+    match context.platform.status(group).await {
+        Some(status) => context.platform.region_at(&status.start).await,
         None => Ok(None),
     }
 }

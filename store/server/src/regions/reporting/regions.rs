@@ -13,14 +13,14 @@ use tinykv_replica::{
 };
 use tokio::sync::mpsc;
 
-use super::Reporting;
 use super::flows::Telling;
 use super::order::{NotCarriedOut, Order, Task, order};
 use super::rhythm::Rhythm;
+use crate::context::convert::{peer_to_proto, region_to_proto};
 use crate::context::platform::Orders;
+use crate::regions::RegionsContext;
 use crate::regions::splitting::sizes::measure;
 use crate::regions::splitting::{Places, SplitReason};
-use crate::serve::convert::{peer_to_proto, region_to_proto};
 
 /// Maximum number of queued heartbeats. Further ones are sent later.
 const QUEUE_MAX: usize = 1024;
@@ -31,23 +31,23 @@ const ASKED_AT_ONCE: usize = 128;
 
 /// Reports regions until the store stops. A broken stream is reopened to the current placement
 /// leader.
-pub(super) async fn run(reporting: Reporting) {
+pub(crate) async fn run(context: RegionsContext) {
     let mut reporter = Reporter {
         due: BTreeMap::new(),
         ordered: BTreeMap::new(),
-        told: BTreeMap::new(),
-        reporting,
+        reported: BTreeMap::new(),
+        context,
     };
-    while !reporter.reporting.stop.is_requested() {
+    while !reporter.context.stop.is_requested() {
         let (heartbeats, stream) = mpsc::channel(QUEUE_MAX);
         // Queue the first heartbeats before opening the stream, because a server may wait for one
         // before it responds.
         reporter.note_all();
         reporter.send_due(&heartbeats).await;
-        let platform = Arc::clone(&reporter.reporting.platform);
+        let platform = Arc::clone(&reporter.context.platform);
         let opened = tokio::select! {
             biased;
-            () = reporter.reporting.stop.requested() => return,
+            () = reporter.context.stop.requested() => return,
             opened = platform.region_heartbeats(stream) => opened,
         };
         match opened {
@@ -57,20 +57,20 @@ pub(super) async fn run(reporting: Reporting) {
         platform.forget_leader();
         tokio::select! {
             biased;
-            () = reporter.reporting.stop.requested() => {}
+            () = reporter.context.stop.requested() => {}
             () = platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
 
 struct Reporter {
-    reporting: Reporting,
+    context: RegionsContext,
     /// The time of the next heartbeat of each region led here.
     due: BTreeMap<GroupId, Duration>,
     /// The time at which each region last received an order.
     ordered: BTreeMap<GroupId, Duration>,
     /// The last reported traffic of each region led here.
-    told: BTreeMap<GroupId, Telling>,
+    reported: BTreeMap<GroupId, Telling>,
 }
 
 type Heartbeats = mpsc::Sender<pdpb::RegionHeartbeatRequest>;
@@ -87,7 +87,7 @@ enum Sent {
 
 impl Reporter {
     fn note_all(&mut self) {
-        for entry in self.reporting.platform.directory().all() {
+        for entry in self.context.platform.directory().all() {
             self.due.insert(entry.group(), Duration::ZERO);
         }
     }
@@ -96,10 +96,10 @@ impl Reporter {
     async fn report(&mut self, heartbeats: &Heartbeats, mut orders: Orders) {
         loop {
             let patience = self.until_due();
-            let platform = Arc::clone(&self.reporting.platform);
+            let platform = Arc::clone(&self.context.platform);
             tokio::select! {
                 biased;
-                () = self.reporting.stop.requested() => return,
+                () = self.context.stop.requested() => return,
                 order = orders.next() => match order {
                     Some(Ok(response)) => self.obey(&response),
                     None => return,
@@ -108,8 +108,8 @@ impl Reporter {
                         return;
                     }
                 },
-                () = self.reporting.changed_regions.arrived() => {
-                    for group in self.reporting.changed_regions.take() {
+                () = self.context.changed_regions.arrived() => {
+                    for group in self.context.changed_regions.take() {
                         self.due.insert(group, Duration::ZERO);
                     }
                     self.send_due(heartbeats).await;
@@ -124,18 +124,18 @@ impl Reporter {
 
     /// Returns the time until the next heartbeat is due.
     fn until_due(&self) -> Duration {
-        let now = self.reporting.platform.now();
+        let now = self.context.platform.now();
         let next = self.due.values().min();
         let wait = next.map_or(Duration::MAX, |at| at.saturating_sub(now));
         wait.max(LOOK_INTERVAL)
     }
 
     async fn send_due(&mut self, heartbeats: &Heartbeats) {
-        let now = self.reporting.platform.now();
+        let now = self.context.platform.now();
         let due = self.due.iter().filter(|(_, at)| **at <= now);
         let due: Vec<GroupId> = due.map(|(group, _)| *group).collect();
         for groups in due.chunks(ASKED_AT_ONCE) {
-            let mut statuses = self.reporting.platform.statuses_of(groups).await;
+            let mut statuses = self.context.platform.statuses_of(groups).await;
             for group in groups {
                 let status = statuses.remove(group);
                 match self.send(*group, status, now, heartbeats) {
@@ -157,7 +157,7 @@ impl Reporter {
     ) -> Sent {
         let Some(status) = status.filter(|status| status.raft.role == Role::Leader) else {
             self.ordered.remove(&group);
-            self.told.remove(&group);
+            self.reported.remove(&group);
             return Sent::NotLedHere;
         };
         let Some(mut heartbeat) = self.heartbeat(&status) else {
@@ -167,27 +167,27 @@ impl Reporter {
         if heartbeats.try_send(heartbeat).is_err() {
             return Sent::NoRoom;
         }
-        self.told.insert(group, telling);
+        self.reported.insert(group, telling);
         self.open_if_complete(&status);
-        let after_order = self.reporting.intervals.order_time_max / 2;
+        let after_order = self.context.intervals.order_time_max / 2;
         let ordered = self.ordered.get(&group);
         let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
         let rhythm = match is_ordered || is_under_way(&status) {
             true => Rhythm::UnderWay,
-            false if self.reporting.flows.is_busy(group) => Rhythm::Busy,
+            false if self.context.flows.is_busy(group) => Rhythm::Busy,
             false => Rhythm::AtRest,
         };
-        Sent::Again(rhythm.next(group, now, &self.reporting.intervals))
+        Sent::Again(rhythm.next(group, now, &self.context.intervals))
     }
 
     fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
         let region = &status.state.as_ref()?.region;
-        let known = self.reporting.sizes.of(region);
-        let contents = known.unwrap_or_else(|| measure(self.reporting.platform.lsm(), region));
-        let mut heartbeat = heartbeat(status, region, self.reporting.intervals.down_after)?;
+        let known = self.context.sizes.of(region);
+        let contents = known.unwrap_or_else(|| measure(self.context.platform.lsm(), region));
+        let mut heartbeat = heartbeat(status, region, self.context.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
-        heartbeat.set_split_refusal(self.reporting.splitter.take_refusal(region.id));
-        let lsm = self.reporting.platform.lsm();
+        heartbeat.set_split_refusal(self.context.splitter.take_refusal(region.id));
+        let lsm = self.context.platform.lsm();
         let ranges = tinykv_machine::space::ranges(region).into_iter();
         let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
         heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
@@ -202,8 +202,8 @@ impl Reporter {
         now: Duration,
         heartbeat: &mut pdpb::RegionHeartbeatRequest,
     ) -> Telling {
-        let mut telling = self.told.get(&group).copied().unwrap_or_default();
-        let Some(entry) = self.reporting.platform.directory().group(group) else {
+        let mut telling = self.reported.get(&group).copied().unwrap_or_default();
+        let Some(entry) = self.context.platform.directory().group(group) else {
             return telling;
         };
         let flow = entry.traffic().flow();
@@ -213,7 +213,7 @@ impl Reporter {
             heartbeat.keys_written = told.flow.keys_written;
             heartbeat.bytes_read = told.flow.bytes_read;
             heartbeat.keys_read = told.flow.keys_read;
-            heartbeat.interval = Some(told.to_proto(self.reporting.platform.env().wall_clock()));
+            heartbeat.interval = Some(told.to_proto(self.context.platform.env().wall_clock()));
         }
         if told.is_some() || telling.is_new() {
             telling.note(flow, now);
@@ -223,17 +223,17 @@ impl Reporter {
 
     fn obey(&mut self, response: &pdpb::RegionHeartbeatResponse) {
         let group = GroupId(response.region_id);
-        let entry = self.reporting.platform.directory().group(group);
+        let entry = self.context.platform.directory().group(group);
         let view = entry.as_ref().map(|entry| entry.view());
         let state = view.as_ref().and_then(|view| view.state.as_deref());
         let neighbour = |group| {
-            let view = self.reporting.platform.directory().group(group)?.view();
+            let view = self.context.platform.directory().group(group)?.view();
             Some(view.state.as_deref()?.region.clone())
         };
         match order(response, state.map(|state| &state.region), neighbour) {
             Ok(None) => {}
             Ok(Some(order)) => {
-                let now = self.reporting.platform.now();
+                let now = self.context.platform.now();
                 self.ordered.insert(group, now);
                 self.carry_out(order);
             }
@@ -253,7 +253,7 @@ impl Reporter {
     }
 
     fn split(&self, group: GroupId, epoch: RegionEpoch, places: Places) {
-        let splitter = Arc::clone(&self.reporting.splitter);
+        let splitter = Arc::clone(&self.context.splitter);
         let split = async move {
             let split = splitter.split(group, Some(epoch), places, SplitReason::Admin);
             if let Err(problem) = split.await {
@@ -261,16 +261,12 @@ impl Reporter {
                 splitter.refuse_order(group, &problem);
             }
         };
-        self.reporting.platform.spawn("split", Box::pin(split));
+        self.context.platform.spawn("split", Box::pin(split));
     }
 
     fn administer(&self, group: GroupId, action: AdminAction) {
-        let Reporting {
-            platform,
-            changed_regions,
-            ..
-        } = &self.reporting;
-        let deadline = platform.now() + self.reporting.intervals.order_time_max;
+        let (platform, changed_regions) = (&self.context.platform, &self.context.changed_regions);
+        let deadline = platform.now() + self.context.intervals.order_time_max;
         let (node, changed_regions) = (Arc::clone(platform), Arc::clone(changed_regions));
         let order = async move {
             let what = describe(&action);
@@ -290,7 +286,7 @@ impl Reporter {
 
     /// Opens a region for writes once it has as many voters as placement requires (F4).
     fn open_if_complete(&self, status: &GroupStatus) {
-        let Some(wanted) = self.reporting.told.wanted_replicas() else {
+        let Some(wanted) = self.context.cluster.wanted_replicas() else {
             return;
         };
         let Some(state) = status

@@ -4,15 +4,10 @@ use tinykv_process::failure::Failure;
 use tinykv_proto::metapb;
 use tinykv_raft::PeerId;
 
-use super::{Reporting, orphans, regions, store};
 use crate::context::placement::{call_failure, directory_failure};
-use crate::context::platform::PlatformFuture;
-use crate::mvcc::{deadlocks, gc};
-use crate::raw::locks::sweeper;
-use crate::regions::load_split::watch::Thresholds;
-use crate::regions::splitting::sizes;
+use crate::regions::RegionsContext;
 
-impl Reporting {
+impl RegionsContext {
     /// Registers this start of the store. Returns false if a stop is requested first.
     ///
     /// # Errors
@@ -45,24 +40,5 @@ impl Reporting {
             platform.new_peers_from(first);
         }
         Ok(())
-    }
-
-    /// Returns the named background tasks of a registered store. Each runs until the store stops.
-    /// Regions are split when they reach `split_size` bytes or their load exceeds `by_load`.
-    pub fn tasks(
-        &self,
-        split_size: u64,
-        by_load: Thresholds,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 7] {
-        let heartbeats = store::run(self.clone(), split_size, by_load);
-        [
-            ("orphans", Box::pin(orphans::run(self.clone()))),
-            ("heartbeats", Box::pin(heartbeats)),
-            ("regions", Box::pin(regions::run(self.clone()))),
-            ("history", Box::pin(gc::run(self.clone()))),
-            ("raw locks", Box::pin(sweeper::run(self.clone()))),
-            ("deadlocks", Box::pin(deadlocks::run(self.clone()))),
-            ("sizes", Box::pin(sizes::run(self.clone(), split_size))),
-        ]
     }
 }

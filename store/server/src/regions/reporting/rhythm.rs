@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tinykv_raft::GroupId;
 
-use super::Intervals;
+use crate::context::intervals::Intervals;
 
 /// Interval between heartbeats of a busy region.
 const BUSY: Duration = Duration::from_secs(3);

@@ -11,8 +11,9 @@ use tinykv_raft::{GroupId, PeerId};
 
 use super::flows::{Interval, Telling};
 use super::tombstones::{self, Turn};
-use super::{Reporting, version};
+use super::version;
 use crate::context::placement::{CallError, directory_failure};
+use crate::regions::RegionsContext;
 use crate::regions::load_split::watch::Thresholds;
 
 /// Interval between heartbeats, unless placement requests another.
@@ -27,18 +28,18 @@ const UNREACHABLE_MAX: usize = 32;
 ///
 /// Besides its statistics, a heartbeat carries this store's split thresholds, so that placement
 /// does not merge regions that would be split again.
-pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Thresholds) {
-    let platform = reporting.platform.as_ref();
+pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thresholds) {
+    let platform = context.platform.as_ref();
     let started = platform.env().wall_clock();
-    let mut interval = INTERVAL.min(reporting.intervals.store_heartbeat_max);
+    let mut interval = INTERVAL.min(context.intervals.store_heartbeat_max);
     let mut telling = Telling::default();
     let mut slowness = Slowness::default();
     let mut turn = Turn::default();
     let mut wants_presence = false;
     loop {
-        let (flow, now) = (reporting.flows.total(), platform.now());
+        let (flow, now) = (context.flows.total(), platform.now());
         let told = telling.tell(flow, now);
-        let mut stats = stats(&reporting, started, told);
+        let mut stats = stats(&context, started, told);
         stats.slow_score = slowness.look(platform.latencies(), now);
         let removed = platform.tombstones(turn.above(), tombstones::TOLD_MAX);
         let removed = removed.await;
@@ -55,43 +56,43 @@ pub(super) async fn run(reporting: Reporting, split_size: u64, by_load: Threshol
             region_split_qps: by_load.requests_per_s,
             region_split_flow: by_load.bytes_per_s,
             is_out_of_space: platform.is_out_of_space(),
-            disk_bytes: platform.env().total_space(&reporting.data_dir).unwrap_or(0),
+            disk_bytes: platform.env().total_space(&context.data_dir).unwrap_or(0),
             maintenance_failure: platform.maintenance_failure().unwrap_or_default(),
             stalled_ms: platform.stalled_for().map(|time| time.as_millis() as u64),
             tombstones: tombstones::to_proto(&removed),
             presence,
             cluster_version_max: CLUSTER_VERSION_MAX,
-            cluster_version_required: reporting.told.record.versions().required,
-            time_ms: reporting.clock.at(now).0,
-            cleared: reporting.told.cleared_here().0,
-            read_from_ms: reporting.long_reads.earliest_ms(now),
+            cluster_version_required: context.cluster.record().versions().required,
+            time_ms: context.clock.at(now).0,
+            cleared: context.cluster.cleared_here().0,
+            read_from_ms: context.long_reads.earliest_ms(now),
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || telling.is_new()) {
             telling.note(flow, now);
         }
-        reporting.told.set_placement_hears(answer.is_ok());
+        context.cluster.set_placement_hears(answer.is_ok());
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
-                interval = hear(&reporting, &answer);
-                if version::follow(&reporting, &answer).await {
+                interval = hear(&context, &answer);
+                if version::follow(&context, &answer).await {
                     interval = INTERVAL_MIN;
                 }
             }
             Err(error) if is_final(&error) => {
-                let failure = directory_failure(error, &reporting.data_dir);
-                reporting.fatal.report(failure);
+                let failure = directory_failure(error, &context.data_dir);
+                context.fatal.report(failure);
                 return;
             }
             Err(error) => tracing::debug!("the store's heartbeat failed: {error}"),
         }
-        if reporting.stop.is_requested() {
+        if context.stop.is_requested() {
             return;
         }
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => {}
+            () = context.stop.requested() => {}
             () = platform.sleep(interval) => {}
         }
     }
@@ -124,38 +125,38 @@ fn is_final(error: &CallError) -> bool {
 }
 
 /// Applies a heartbeat response, and returns the time until the next heartbeat.
-fn hear(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
+fn hear(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
     let time = PlacementTime(answer.time_ms);
-    reporting.clock.observe(time, reporting.platform.now());
-    let before = reporting.told.wanted_replicas();
-    reporting.told.set_wanted_replicas(answer.wanted_replicas);
-    if reporting.told.wanted_replicas() != before {
+    context.clock.observe(time, context.platform.now());
+    let before = context.cluster.wanted_replicas();
+    context.cluster.set_wanted_replicas(answer.wanted_replicas);
+    if context.cluster.wanted_replicas() != before {
         // Regions that wait for their replica count may have reached it.
-        for entry in reporting.platform.directory().all() {
-            reporting.changed_regions.note(entry.group());
+        for entry in context.platform.directory().all() {
+            context.changed_regions.note(entry.group());
         }
     }
-    reporting
-        .told
+    context
+        .cluster
         .set_history(answer.safe_point, answer.cleared);
     for removed in &answer.forgotten {
         let (group, peer) = (GroupId(removed.region_id), PeerId(removed.peer_id));
-        reporting.platform.forget_tombstone(group, peer);
+        context.platform.forget_tombstone(group, peer);
     }
     let interval = match answer.interval_ms {
         0 => INTERVAL,
         ms => Duration::from_millis(u64::from(ms)),
     };
-    interval.clamp(INTERVAL_MIN, reporting.intervals.store_heartbeat_max)
+    interval.clamp(INTERVAL_MIN, context.intervals.store_heartbeat_max)
 }
 
-fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pdpb::StoreStats {
-    let platform = reporting.platform.as_ref();
+fn stats(context: &RegionsContext, started: Duration, told: Option<Interval>) -> pdpb::StoreStats {
+    let platform = context.platform.as_ref();
     let statistics = platform.lsm().statistics();
     let used: u64 = statistics.levels.iter().map(|level| level.bytes).sum();
     let available = platform
         .env()
-        .available_space(&reporting.data_dir)
+        .available_space(&context.data_dir)
         .unwrap_or_else(|error| {
             tracing::debug!("cannot determine the free space: {error}");
             0
@@ -163,7 +164,7 @@ fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pd
     let flow = told.map(|told| told.flow).unwrap_or_default();
     let count = u32::try_from(platform.directory().all().len()).unwrap_or(u32::MAX);
     pdpb::StoreStats {
-        store_id: reporting.store.0,
+        store_id: context.store.0,
         capacity: used + available,
         available,
         used_size: used,
@@ -175,8 +176,8 @@ fn stats(reporting: &Reporting, started: Duration, told: Option<Interval>) -> pd
         bytes_read: flow.bytes_read,
         keys_read: flow.keys_read,
         interval: told.map(|told| told.to_proto(platform.env().wall_clock())),
-        damaged_regions_id: reporting.changed_regions.damaged(),
-        is_stopping: reporting.stop.is_requested(),
+        damaged_regions_id: context.changed_regions.damaged(),
+        is_stopping: context.stop.is_requested(),
         ..pdpb::StoreStats::default()
     }
 }

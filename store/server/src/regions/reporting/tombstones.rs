@@ -10,19 +10,19 @@ pub(super) const TOLD_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turn {
     /// The last group reported.
-    told: GroupId,
+    last_reported: GroupId,
 }
 
 impl Turn {
     /// Returns the group after which the next batch begins.
     pub(super) fn above(self) -> GroupId {
-        self.told
+        self.last_reported
     }
 
     /// Advances past a reported batch, wrapping around after the last one.
     pub(super) fn pass(&mut self, part: &[(GroupId, PeerId)]) {
         let last = part.last().filter(|_| part.len() == TOLD_MAX);
-        self.told = last.map_or(GroupId::default(), |(group, _)| *group);
+        self.last_reported = last.map_or(GroupId::default(), |(group, _)| *group);
     }
 }
 

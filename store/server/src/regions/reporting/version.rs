@@ -5,29 +5,32 @@ use std::sync::Arc;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb;
 
-use super::Reporting;
+use crate::regions::RegionsContext;
 
 /// Adopts the version in force and prepares the data directory for the requested one. Returns true
 /// if placement is waiting for confirmation of that.
-pub(super) async fn follow(reporting: &Reporting, answer: &pdpb::StoreHeartbeatResponse) -> bool {
+pub(super) async fn follow(
+    context: &RegionsContext,
+    answer: &pdpb::StoreHeartbeatResponse,
+) -> bool {
     let (in_force, wanted) = (answer.version, answer.version_wanted);
     // Placement rejects processes that do not support the version in force.
     if in_force.max(wanted) > CLUSTER_VERSION_MAX {
         return false;
     }
-    let known = reporting.told.record.versions();
+    let known = context.cluster.record().versions();
     if in_force <= known.in_force && wanted <= known.required {
-        reporting.told.set_cluster_version(in_force);
+        context.cluster.set_cluster_version(in_force);
         return false;
     }
-    let record = Arc::clone(&reporting.told.record);
-    let written = reporting.platform.on_pool(move || {
+    let record = Arc::clone(context.cluster.record());
+    let written = context.platform.on_pool(move || {
         record.require(wanted)?;
         record.adopt(in_force)
     });
     match written.await {
         Ok(Ok(())) => {
-            reporting.told.set_cluster_version(in_force);
+            context.cluster.set_cluster_version(in_force);
             tracing::info!(in_force, wanted, "followed the cluster version");
             wanted > known.required
         }

@@ -16,7 +16,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Region, RegionEpoch, RegionState};
 
 use super::{NotSplit, Places, SplitReason};
-use crate::regions::reporting::Reporting;
+use crate::regions::RegionsContext;
 
 /// Interval between scans for regions that have grown.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,24 +98,24 @@ pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
 
 /// Splits regions of at least `split_size` bytes until the store stops. If `split_size` is 0, only
 /// measures them.
-pub async fn run(reporting: Reporting, split_size: u64) {
-    while !reporting.stop.is_requested() {
-        look(&reporting, split_size).await;
+pub async fn run(context: RegionsContext, split_size: u64) {
+    while !context.stop.is_requested() {
+        look(&context, split_size).await;
         tokio::select! {
             biased;
-            () = reporting.stop.requested() => return,
-            () = reporting.platform.sleep(LOOK_INTERVAL) => {}
+            () = context.stop.requested() => return,
+            () = context.platform.sleep(LOOK_INTERVAL) => {}
         }
     }
 }
 
-async fn look(reporting: &Reporting, split_size: u64) {
-    let platform = reporting.platform.as_ref();
+async fn look(context: &RegionsContext, split_size: u64) {
+    let platform = context.platform.as_ref();
     let led = platform.directory().all().into_iter().filter_map(|entry| {
         let view = entry.view();
         view.state.clone().filter(|_| view.leads)
     });
-    let outdated = reporting
+    let outdated = context
         .sizes
         .outdated(led.collect(), |origin| platform.lsm().flushed_of(origin));
     if outdated.is_empty() {
@@ -141,19 +141,16 @@ async fn look(reporting: &Reporting, split_size: u64) {
             // Leave the measurement unrecorded, so that the next scan retries the region.
             continue;
         }
-        reporting.sizes.note(region, flushed, contents);
+        context.sizes.note(region, flushed, contents);
         if is_large {
             begun += 1;
-            begin(reporting, region.id, region.epoch, bytes);
+            begin(context, region.id, region.epoch, bytes);
         }
     }
 }
 
-fn begin(reporting: &Reporting, group: GroupId, epoch: RegionEpoch, bytes: u64) {
-    let (splitter, sizes) = (
-        Arc::clone(&reporting.splitter),
-        Arc::clone(&reporting.sizes),
-    );
+fn begin(context: &RegionsContext, group: GroupId, epoch: RegionEpoch, bytes: u64) {
+    let (splitter, sizes) = (Arc::clone(&context.splitter), Arc::clone(&context.sizes));
     let split = async move {
         tracing::debug!(%group, bytes, "the region is large");
         let split = splitter.split(group, Some(epoch), Places::Middle, SplitReason::Size);
@@ -167,7 +164,7 @@ fn begin(reporting: &Reporting, group: GroupId, epoch: RegionEpoch, bytes: u64) 
             }
         }
     };
-    reporting.platform.spawn("split by size", Box::pin(split));
+    context.platform.spawn("split by size", Box::pin(split));
 }
 
 #[cfg(test)]

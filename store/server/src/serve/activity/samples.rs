@@ -22,7 +22,7 @@ use tinykv_transaction::record::Lock;
 use tonic::{Request, Response, Status};
 
 use super::Activity;
-use crate::regions::reporting::Reporting;
+use crate::context::StoreContext;
 
 const CLIENTS_PER_REGION: usize = 3;
 const OLD_LOCK_MS: u64 = 60_000;
@@ -32,7 +32,7 @@ const LOCKS_MAX: usize = 10_000;
 
 pub(crate) struct Samples {
     activity: Arc<Activity>,
-    reporting: Reporting,
+    context: StoreContext,
     last: Mutex<Counters>,
 }
 
@@ -43,25 +43,25 @@ struct Counters {
 }
 
 impl Samples {
-    pub(crate) fn new(activity: Arc<Activity>, reporting: Reporting) -> Samples {
+    pub(crate) fn new(activity: Arc<Activity>, context: StoreContext) -> Samples {
         Samples {
-            last: Counters::read(&activity, &reporting).into(),
+            last: Counters::read(&activity, &context).into(),
             activity,
-            reporting,
+            context,
         }
     }
 }
 
 impl Counters {
-    fn read(activity: &Activity, reporting: &Reporting) -> Counters {
-        let flows = reporting
+    fn read(activity: &Activity, context: &StoreContext) -> Counters {
+        let flows = context
             .platform
             .directory()
             .all()
             .into_iter()
             .map(|it| (it.group(), it.traffic().flow()));
         Counters {
-            at: reporting.platform.now(),
+            at: context.platform.now(),
             latencies: activity.latencies.buckets(),
             flows: flows.collect(),
         }
@@ -72,7 +72,7 @@ impl Counters {
 impl activity_server::Activity for Samples {
     async fn sample(&self, _: Request<SampleRequest>) -> Result<Response<SampleResponse>, Status> {
         let mut now = self.last.lock();
-        let before = replace(&mut *now, Counters::read(&self.activity, &self.reporting));
+        let before = replace(&mut *now, Counters::read(&self.activity, &self.context));
         let callers = take(&mut *self.activity.callers.lock());
         self.activity.calls.store(0, Ordering::Relaxed);
         let latencies = now
@@ -119,11 +119,11 @@ impl activity_server::Activity for Samples {
         &self,
         _: Request<OldLocksRequest>,
     ) -> Result<Response<OldLocksResponse>, Status> {
-        let reporting = self.reporting.clone();
+        let context = self.context.clone();
         match self
-            .reporting
+            .context
             .platform
-            .on_pool(move || count_old_locks(&reporting))
+            .on_pool(move || count_old_locks(&context))
             .await
         {
             Ok(Ok(count)) => Ok(Response::new(OldLocksResponse { count })),
@@ -135,9 +135,9 @@ impl activity_server::Activity for Samples {
 /// Counts long-held locks in regions led here. Reads the engine directly, so that no hibernating
 /// region wakes up.
 fn count_old_locks(
-    Reporting {
+    StoreContext {
         platform, clock, ..
-    }: &Reporting,
+    }: &StoreContext,
 ) -> Result<u64, LsmError> {
     let (range, now_ms) = (Kind::Lock.range(), clock.at(platform.now()).0);
     let (mut locks, mut count) = (platform.lsm().snapshot().iter(&range.start, &range.end)?, 0);

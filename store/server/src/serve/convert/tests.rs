@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use tinykv_proto::metapb;
+use tinykv_replica::Peer;
+use tinykv_replica::RegionEpoch;
+
 use super::*;
 
 fn region(start: Vec<u8>, end: Vec<u8>) -> Arc<Region> {

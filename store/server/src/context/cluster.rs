@@ -1,0 +1,102 @@
+//! The state of the cluster as placement last reported it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use tinykv_process::identity::IdentityRecord;
+use tinykv_transaction::Timestamp;
+
+/// The latest cluster state that this store received from placement.
+#[derive(Debug)]
+pub struct ClusterState {
+    wanted_replicas: AtomicU32,
+    hears: AtomicBool,
+    cluster_version: AtomicU32,
+    /// Transactional keys can no longer be read before `safe_point`. No transaction that began
+    /// before `cleared` remains.
+    safe_point: AtomicU64,
+    cleared: AtomicU64,
+    /// The timestamp before which this store itself has resolved all transactions. It is reported
+    /// to placement.
+    cleared_here: AtomicU64,
+    /// The metadata that the data directory keeps alongside the store's identity.
+    record: Arc<IdentityRecord>,
+}
+
+impl ClusterState {
+    /// Creates the initial state. Only the cluster version is known, as saved in the data directory
+    /// by an earlier start.
+    pub fn new(record: Arc<IdentityRecord>) -> ClusterState {
+        ClusterState {
+            wanted_replicas: AtomicU32::default(),
+            hears: AtomicBool::default(),
+            cluster_version: AtomicU32::new(record.versions().in_force),
+            safe_point: AtomicU64::default(),
+            cleared: AtomicU64::default(),
+            cleared_here: AtomicU64::default(),
+            record,
+        }
+    }
+
+    /// Returns the cluster version in force, which determines the kinds of log entries, messages
+    /// and files that may be written (`tinykv_process::version`). It never decreases, even across
+    /// restarts.
+    pub fn cluster_version(&self) -> u32 {
+        self.cluster_version.load(Ordering::Relaxed)
+    }
+
+    /// Returns the metadata that the data directory keeps alongside the store's identity.
+    pub fn record(&self) -> &Arc<IdentityRecord> {
+        &self.record
+    }
+
+    /// Returns the number of voters a region needs before it acknowledges its first write, or
+    /// `None` until placement has reported it.
+    pub fn wanted_replicas(&self) -> Option<u32> {
+        match self.wanted_replicas.load(Ordering::Relaxed) {
+            0 => None,
+            wanted => Some(wanted),
+        }
+    }
+
+    /// Returns the safe point of transactional keys, and the timestamp before which all
+    /// transactions are resolved.
+    pub fn history(&self) -> (Timestamp, Timestamp) {
+        let [safe_point, cleared] = [&self.safe_point, &self.cleared];
+        let timestamp = |cell: &AtomicU64| Timestamp(cell.load(Ordering::Relaxed));
+        (timestamp(safe_point), timestamp(cleared))
+    }
+
+    /// Returns the timestamp before which this store has resolved all transactions in the cluster.
+    pub fn cleared_here(&self) -> Timestamp {
+        Timestamp(self.cleared_here.load(Ordering::Relaxed))
+    }
+
+    /// Records that this store has resolved all transactions that began before `upto`.
+    pub fn set_cleared_here(&self, upto: Timestamp) {
+        self.cleared_here.fetch_max(upto.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_history(&self, safe_point: u64, cleared: u64) {
+        self.safe_point.fetch_max(safe_point, Ordering::Relaxed);
+        self.cleared.fetch_max(cleared, Ordering::Relaxed);
+    }
+
+    /// Returns whether placement answered the last heartbeat.
+    pub fn placement_hears(&self) -> bool {
+        self.hears.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_wanted_replicas(&self, wanted: u32) {
+        self.wanted_replicas.store(wanted, Ordering::Relaxed);
+    }
+
+    /// Raises the cluster version. The new version must already be persisted.
+    pub(crate) fn set_cluster_version(&self, version: u32) {
+        self.cluster_version.fetch_max(version, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_placement_hears(&self, hears: bool) {
+        self.hears.store(hears, Ordering::Relaxed);
+    }
+}

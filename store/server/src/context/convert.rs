@@ -1,0 +1,57 @@
+//! Converts regions, peers and timestamps to and from their protobuf messages.
+
+use bytes::Bytes;
+use tinykv_keys::Asker;
+use tinykv_machine::space;
+use tinykv_proto::{metapb, pdpb};
+use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch};
+use tinykv_transaction::Timestamp;
+
+/// Converts a timestamp from placement's wire format.
+pub fn timestamp(told: pdpb::Timestamp) -> Timestamp {
+    Timestamp::new(told.physical.unsigned_abs(), told.logical.unsigned_abs())
+}
+
+pub(crate) fn epoch(epoch: Option<metapb::RegionEpoch>) -> RegionEpoch {
+    let epoch = epoch.unwrap_or_default();
+    RegionEpoch {
+        conf_ver: epoch.conf_ver,
+        version: epoch.version,
+    }
+}
+
+pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
+    metapb::RegionEpoch {
+        conf_ver: epoch.conf_ver,
+        version: epoch.version,
+    }
+}
+
+/// Converts a peer to its wire format.
+pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
+    let role = match peer.role {
+        PeerRole::Voter => metapb::PeerRole::Voter,
+        PeerRole::Learner => metapb::PeerRole::Learner,
+        PeerRole::IncomingVoter => metapb::PeerRole::IncomingVoter,
+        PeerRole::DemotingVoter | PeerRole::LeavingVoter => metapb::PeerRole::DemotingVoter,
+    };
+    metapb::Peer {
+        id: peer.id.0,
+        store_id: peer.store.0,
+        role: role.into(),
+        is_witness: false,
+    }
+}
+
+/// Converts a region to its wire format, with bounds in the form that the client sees. Returns
+/// `None` if the region is empty in that view.
+pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
+    let bounds = space::bounds(region).seen_by(asker)?;
+    Some(metapb::Region {
+        id: region.id.0,
+        start_key: Bytes::from(bounds.start),
+        end_key: Bytes::from(bounds.end),
+        region_epoch: Some(epoch_to_proto(region.epoch)),
+        peers: region.peers.iter().copied().map(peer_to_proto).collect(),
+    })
+}

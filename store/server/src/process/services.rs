@@ -1,0 +1,128 @@
+//! All features of a store, put together for the process and for the simulator.
+
+use std::sync::Arc;
+
+use tinykv_process::security::Session;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::{tikv_grpc, tinykv_grpc};
+use crate::backup::BackupService;
+use crate::context::StoreContext;
+use crate::context::platform::PlatformFuture;
+use crate::mvcc::{MvccService, deadlocks, gc};
+use crate::raw::RawService;
+use crate::raw::locks::sweeper;
+use crate::regions::RegionsContext;
+use crate::regions::load_split::watch::Thresholds;
+use crate::regions::reporting::{orphans, regions, store};
+use crate::regions::splitting::{Splitter, sizes};
+use crate::serve::Calls;
+use crate::serve::call::{self, Call, Service};
+
+/// Routes each call to the feature that executes it. Clones share their state.
+#[derive(Clone)]
+pub struct Services {
+    raw: RawService,
+    mvcc: MvccService,
+    pub(super) backup: BackupService,
+    pub(super) splitter: Arc<Splitter>,
+}
+
+impl Services {
+    /// Creates the features of a store on top of `calls`.
+    pub fn new(calls: Calls, context: &RegionsContext) -> Services {
+        let (raw, mvcc) = (RawService::new(calls.clone()), MvccService::new(calls));
+        Services {
+            backup: BackupService::new(raw.clone(), mvcc.clone()),
+            raw,
+            mvcc,
+            splitter: Arc::clone(&context.splitter),
+        }
+    }
+
+    /// Serves a call that has no gRPC metadata.
+    ///
+    /// # Errors
+    /// Returns a status for a failure that the response cannot carry, such as unreadable data.
+    pub fn answer<C: Call>(&self, call: C) -> impl Future<Output = Result<C::Response, Status>>
+    where
+        Services: AsRef<C::Service>,
+    {
+        call::answer(self.as_ref(), call)
+    }
+
+    /// Returns the named background tasks of a registered store. Each runs until the store stops.
+    /// Regions are split when they reach `split_size` bytes or their load exceeds `by_load`.
+    pub fn tasks(
+        &self,
+        context: &RegionsContext,
+        split_size: u64,
+        by_load: Thresholds,
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 7] {
+        let shared = || StoreContext::clone(context);
+        let heartbeats = store::run(context.clone(), split_size, by_load);
+        let deadlocks = deadlocks::run(shared(), self.mvcc.clone());
+        [
+            ("orphans", Box::pin(orphans::run(context.clone()))),
+            ("heartbeats", Box::pin(heartbeats)),
+            ("regions", Box::pin(regions::run(context.clone()))),
+            ("history", Box::pin(gc::run(shared()))),
+            ("raw locks", Box::pin(sweeper::run(shared()))),
+            ("deadlocks", Box::pin(deadlocks)),
+            ("sizes", Box::pin(sizes::run(context.clone(), split_size))),
+        ]
+    }
+
+    /// Serves a unary gRPC call.
+    pub(super) fn serve<C: Call>(
+        &self,
+        request: Request<C>,
+    ) -> impl Future<Output = Result<Response<C::Response>, Status>>
+    where
+        Services: AsRef<C::Service>,
+    {
+        call::serve(self.as_ref(), request)
+    }
+
+    /// Returns the gRPC services for clients.
+    pub(super) fn routes(&self) -> Routes {
+        let mut routes = Routes::builder();
+        routes.add_service(tikv_grpc::server(self.clone()));
+        routes.add_service(tinykv_grpc::server(self.clone()));
+        routes.routes()
+    }
+}
+
+impl Service for Services {
+    fn calls(&self) -> &Calls {
+        &self.raw
+    }
+
+    fn on_behalf_of(&self, session: Option<Session>) -> Services {
+        Services {
+            raw: self.raw.on_behalf_of(session.clone()),
+            mvcc: self.mvcc.on_behalf_of(session.clone()),
+            backup: self.backup.on_behalf_of(session),
+            splitter: Arc::clone(&self.splitter),
+        }
+    }
+}
+
+impl AsRef<RawService> for Services {
+    fn as_ref(&self) -> &RawService {
+        &self.raw
+    }
+}
+
+impl AsRef<MvccService> for Services {
+    fn as_ref(&self) -> &MvccService {
+        &self.mvcc
+    }
+}
+
+impl AsRef<BackupService> for Services {
+    fn as_ref(&self) -> &BackupService {
+        &self.backup
+    }
+}

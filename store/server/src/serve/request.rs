@@ -1,0 +1,47 @@
+//! Interprets the fields of requests that both the access check and the execution read.
+//!
+//! Both use these functions, so a grant is checked for exactly the keys that the request touches.
+
+use bytes::Bytes;
+use tinykv_command::transaction::Transaction;
+use tinykv_command::{Command, CommandError, Operation};
+use tinykv_machine::limits::Refused;
+use tinykv_machine::raw::read::Order;
+use tinykv_proto::kvrpcpb as pb;
+
+pub(crate) fn order(reverse: bool) -> Order {
+    match reverse {
+        false => Order::Forward,
+        true => Order::Reverse,
+    }
+}
+
+/// Completes the ranges of a batch scan. As in TiKV, a range without an end extends to the start of
+/// the next range, if that is further along in scan order.
+pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
+    let is_ahead = |next: &Bytes, start: &Bytes| match order {
+        Order::Forward => next > start,
+        Order::Reverse => !next.is_empty() && (start.is_empty() || next < start),
+    };
+    let next = ranges.iter().skip(1).map(|range| range.start_key.clone());
+    let next = next.chain([Bytes::new()]);
+    let ranges = ranges.iter().zip(next).map(|(range, next)| pb::KeyRange {
+        start_key: range.start_key.clone(),
+        end_key: match range.end_key.is_empty() && is_ahead(&next, &range.start_key) {
+            true => next,
+            false => range.end_key.clone(),
+        },
+    });
+    ranges.collect()
+}
+
+/// Decodes a request's transaction.
+pub(crate) fn steps(command: &Bytes) -> Result<Transaction, Refused> {
+    match Command::decode(command).map_err(Refused::Malformed)? {
+        Command {
+            operation: Operation::Transaction(transaction),
+            ..
+        } => Ok(transaction),
+        _ => Err(Refused::Malformed(CommandError::Operation(0))),
+    }
+}
