@@ -54,7 +54,12 @@ pub type Orders = BoxStream<'static, Result<pdpb::RegionHeartbeatResponse, Statu
 const TRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The environment that a store runs in, either real or simulated.
-pub trait Platform: Send + Sync {
+pub trait Platform: Runtime + LocalNode + ClusterCalls + Send + Sync {}
+
+impl<T: Runtime + LocalNode + ClusterCalls + Send + Sync> Platform for T {}
+
+/// Clocks, tasks and threads.
+pub trait Runtime {
     /// Returns the environment for clocks, randomness and the data directory.
     fn env(&self) -> &dyn Env;
     /// Sleeps for `time`, counted from the first poll.
@@ -66,7 +71,14 @@ pub trait Platform: Send + Sync {
         &self,
         work: Box<dyn FnOnce() + Send>,
     ) -> PlatformFuture<'_, Result<(), PoolClosed>>;
+    /// Opens the backup location at `url`.
+    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error>;
+    /// Returns the number of processors.
+    fn processors(&self) -> usize;
+}
 
+/// The store's own replicas and engine.
+pub trait LocalNode {
     /// Returns the directory of this store's regions.
     fn directory(&self) -> &Directory;
     /// Returns the LSM tree.
@@ -115,14 +127,16 @@ pub trait Platform: Send + Sync {
     fn shortage_lasts(&self) -> bool;
     /// Returns whether the disk has had no room for writes for some time.
     fn is_out_of_space(&self) -> bool;
-
     /// Returns the reason the engine's flushes or compactions are failing, if they are.
     fn maintenance_failure(&self) -> Option<String> {
         None
     }
     /// Returns the duration of the current disk stall, if any.
     fn stalled_for(&self) -> Option<Duration>;
+}
 
+/// Calls to the placement driver and to the leaders of other regions.
+pub trait ClusterCalls {
     /// Registers this start of the store.
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()>;
     /// Allocates `count` unused ids.
@@ -175,12 +189,6 @@ pub trait Platform: Send + Sync {
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>>;
-    /// Opens the backup location at `url`.
-    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error>;
-
-    /// Returns the number of processors.
-    fn processors(&self) -> usize;
-
     /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
 }

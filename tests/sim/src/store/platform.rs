@@ -25,11 +25,11 @@ use tinykv_replica::{
     AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, Presence, Proposal,
     ReadRequest, RegionEpoch, StoreId,
 };
+use tinykv_store::context::convert;
 use tinykv_store::context::placement::CallError;
 use tinykv_store::context::platform::{
-    Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall,
+    Called, ClusterCalls, LocalNode, Orders, PlatformFuture, RegionAnswer, RegionCall, Runtime,
 };
-use tinykv_store::serve::convert;
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 
@@ -146,7 +146,7 @@ fn found(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
     }
 }
 
-impl Platform for SimPlatform {
+impl Runtime for SimPlatform {
     fn backup_place(&self, _: &str) -> Result<tinykv_backup::Place, tinykv_backup::Error> {
         Ok(self.backups.clone())
     }
@@ -178,7 +178,9 @@ impl Platform for SimPlatform {
         work();
         Box::pin(std::future::ready(Ok(())))
     }
+}
 
+impl LocalNode for SimPlatform {
     fn directory(&self) -> &Directory {
         &self.directory
     }
@@ -304,7 +306,9 @@ impl Platform for SimPlatform {
     fn is_out_of_space(&self) -> bool {
         self.condition(|it| it.is_out_of_space)
     }
+}
 
+impl ClusterCalls for SimPlatform {
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
         let request = pdpb::PutStoreRequest {
             store: Some(store),

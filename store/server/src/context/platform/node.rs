@@ -27,7 +27,9 @@ use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Called, Orders, Platform, PlatformFuture, RegionAnswer, RegionCall};
+use super::{
+    Called, ClusterCalls, LocalNode, Orders, PlatformFuture, RegionAnswer, RegionCall, Runtime,
+};
 use crate::context::placement::Placement;
 
 /// The platform implementation of a real store process.
@@ -41,7 +43,7 @@ pub(crate) struct NodePlatform {
     pub(crate) tasks: Tasks,
 }
 
-impl Platform for NodePlatform {
+impl Runtime for NodePlatform {
     fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error> {
         Place::open(url)
     }
@@ -68,7 +70,9 @@ impl Platform for NodePlatform {
     ) -> PlatformFuture<'_, Result<(), PoolClosed>> {
         Box::pin(self.node.pool().run(work))
     }
+}
 
+impl LocalNode for NodePlatform {
     fn directory(&self) -> &Directory {
         self.node.directory()
     }
@@ -156,7 +160,9 @@ impl Platform for NodePlatform {
     fn maintenance_failure(&self) -> Option<String> {
         self.node.maintenance_failure()
     }
+}
 
+impl ClusterCalls for NodePlatform {
     fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
         Box::pin(self.placement.put_store(store))
     }
