@@ -29,6 +29,7 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
+use crate::schedule::ClusterModel;
 use crate::schedule::{
     Action, Cause, Decision, Ended, Ending, Manual, ManualRefusal, Operator, OperatorIds, Order,
     Progress, Remaining, Rule, Step, decide, plan, remaining,
@@ -55,7 +56,7 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The leader's volatile state of stores, regions and operators. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
-    view: ClusterView,
+    view: ClusterModel,
     history: History,
     refusals: VecDeque<Refused>,
     drains: Drains,
@@ -80,7 +81,7 @@ impl Coordinator {
     /// Creates a coordinator that has received no heartbeats yet.
     pub fn new(state: &State, now: Duration) -> Coordinator {
         Coordinator {
-            view: ClusterView::new(state, now),
+            view: ClusterModel::new(ClusterView::new(state, now)),
             history: History::default(),
             refusals: VecDeque::new(),
             drains: Drains::default(),
@@ -91,7 +92,7 @@ impl Coordinator {
     }
 
     /// Returns the view of stores, regions and running operators.
-    pub fn view(&self) -> &ClusterView {
+    pub fn view(&self) -> &ClusterModel {
         &self.view
     }
 
@@ -115,7 +116,7 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> (StoreState, bool) {
-        let cannot_write = |view: &ClusterView| {
+        let cannot_write = |view: &ClusterModel| {
             let known = view.stores.get(&store);
             known.is_some_and(|known| known.stats.cannot_write())
         };
@@ -160,7 +161,7 @@ impl Coordinator {
         if let Some(known) = self.view.regions.get(&id) {
             known.check_term(&report)?;
         }
-        let epoch = |view: &ClusterView| view.regions.get(&id).map(|known| known.region.epoch);
+        let epoch = |view: &ClusterModel| view.regions.get(&id).map(|known| known.region.epoch);
         let epoch_before = epoch(&self.view);
         let before = self.visible(id);
         self.view.follow_region(route, &[], now);

@@ -12,9 +12,9 @@ use tinykv_raft::PeerId;
 use tinykv_replica::{Birth, Peer, Region, RegionEpoch, RegionState, StoreId};
 
 use crate::config::InitialCluster;
-use crate::group::{GROUP, Group};
+use crate::group::Group;
 use crate::leader_loop::LeaderLoop;
-use crate::machine::SharedState;
+use crate::machine::{GROUP, SharedState};
 use crate::members::clients::MemberClients;
 use crate::members::registration::Registration;
 use crate::state::MemberRecord;

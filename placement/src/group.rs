@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
-use tinykv_raft::{GroupId, PeerId, Term};
+use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{AdminAction, Answer, Command as Envelope, Outcome, Refusal, Region};
 
 use crate::machine::SharedState;
@@ -13,9 +13,6 @@ use crate::membership::Step;
 use crate::platform::Platform;
 use crate::state::{Command, Reply};
 use crate::timestamps::clock::PhysicalClock;
-
-/// The id of the only Raft group in a placement process.
-pub(crate) const GROUP: GroupId = GroupId(1);
 
 /// Timeout for a proposal.
 const PROPOSE_TIME_MAX: Duration = Duration::from_secs(3);

@@ -17,9 +17,8 @@
 //! * `monitor`: samples of the last hour.
 //!
 //! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
-//! and timestamps. `registration`, `known_members` and `member_clients` identify members to each
-//! other. `membership` and `joining` add and remove members. `service` handles RPCs. All of these
-//! run on a `platform`.
+//! and timestamps. `members` identifies members to each other, and [`membership`] adds and removes
+//! them. `service` handles RPCs. All of these run on a `platform`.
 //!
 //! [`machine`] connects the state to the replication driver. `pages` serves HTTP, including the
 //! dashboard. [`config`] and [`process`] run a member as a process.

@@ -18,6 +18,9 @@ use tinykv_replica::{
 
 use crate::state::{Command, Reply, Row, RowChange, State};
 
+/// The id of the only Raft group in a placement process.
+pub(crate) const GROUP: GroupId = GroupId(1);
+
 /// First byte of the engine keys of rows.
 const ROWS: u8 = b'p';
 /// First byte of the engine key of a group's description.

@@ -22,6 +22,7 @@ mod locations;
 mod manual;
 mod merge_small;
 mod merging;
+mod model;
 mod notes;
 mod operator;
 mod order;
@@ -44,14 +45,15 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{RegionEpoch, StoreId};
 
 use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 use scales::Weighed;
 
 pub use drain::{Remaining, remaining};
 pub use evict::eviction_blocked;
 pub(crate) use forecast::{Simulation, Speed};
-pub use manual::{HANDS_OFF, Manual, ManualRefusal, SPLIT_KEYS_MAX, check_free, decide};
+pub use manual::{Manual, ManualRefusal, SPLIT_KEYS_MAX, check_free, decide};
 pub use merging::Merge;
+pub use model::ClusterModel;
 pub use operator::{Ended, Operator, OperatorIds};
 pub use order::{Cause, Change, Ending, Order, Progress};
 pub use reason::{Fact, Loser, Neighbour, Reason, Rule, Why};
@@ -162,7 +164,7 @@ type Planner = fn(Cluster<'_>, &[Decision], usize) -> Vec<Decision>;
 /// A region gets at most one decision. It gets none while it has a running operator, has no known
 /// leader, is in a joint configuration, or is in the hands-off period after a manual operator. The
 /// cost is linear in the number of regions, times the few planned moves.
-pub fn plan(view: &ClusterView, settings: &Settings, now: Duration) -> Vec<Decision> {
+pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Decision> {
     let cluster = Cluster::new(view, settings, now);
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());
     let mut decisions = replicas::check(cluster, room);

@@ -21,7 +21,6 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 
-use crate::schedule::{Cluster, HANDS_OFF, Operators};
 use crate::state::{Settings, State, StoreLife, StoreRecord};
 
 pub use allowance::Allowance;
@@ -30,12 +29,15 @@ pub use reach::{Reach, Unreached};
 pub use regions::{Indivisible, RegionReport, RegionStats, RegionView, StaleTerm};
 pub use stores::{SplitThresholds, StoreState, StoreStats, StoreView};
 
+/// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
+/// unhealthy.
+pub const HANDS_OFF: Duration = Duration::from_secs(60);
 /// Time for which a region's operators prefer other stores after an operator got stuck on one.
 const AVOIDED_FOR: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of avoided pairs of region and store. Further pairs are not recorded.
 const AVOIDED_MAX: usize = 10_000;
 
-/// Stores, regions and running operators, as the leader knows them.
+/// Stores and regions, as the leader knows them.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     /// The start of this leadership. The silence of a store without heartbeats is measured from
@@ -54,8 +56,6 @@ pub struct ClusterView {
     pub avoided: BTreeMap<(GroupId, StoreId), Duration>,
     /// All regions in the routes.
     pub regions: BTreeMap<GroupId, RegionView>,
-    /// The running operators. By construction, each region has at most one.
-    pub operators: Operators,
     /// The regions being scattered, each with its remaining operator budget. Dropped when the
     /// leadership ends.
     pub scattering: BTreeMap<GroupId, u32>,
@@ -250,25 +250,6 @@ impl ClusterView {
         if let Some(alone) = self.left_alone.get_mut(&region) {
             alone.lacks_on_purpose = true;
         }
-    }
-
-    /// Returns whether the rules must currently skip the region. A region is never skipped if it
-    /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
-    /// led from a full store. Such a region may not accept writes until it is repaired.
-    pub fn is_left_alone(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
-        let Some(alone) = self.left_alone.get(&region.region.id) else {
-            return false;
-        };
-        let leader = region.leader.and_then(|it| self.stores.get(&it.store));
-        if leader.is_some_and(|store| store.stats.is_out_of_space) {
-            return false;
-        }
-        let is_whole = region.voters().count() >= self.replicas_wanted as usize;
-        let cluster = Cluster::new(self, settings, now);
-        now < alone.until
-            && (is_whole || alone.lacks_on_purpose)
-            && cluster.all_healthy(region)
-            && cluster.first_damaged(region).is_none()
     }
 
     /// Returns the number of peers and leaders on each store.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tinykv_replica::StoreId;
 
+use crate::schedule::ClusterModel;
 use crate::schedule::Step;
 use crate::state::{State, StoreLife};
-use crate::view::ClusterView;
 
 /// Time for which a store must be empty before its drain is complete.
 const EMPTY_FOR: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ impl Drains {
     pub(super) fn look(
         &mut self,
         state: &State,
-        view: &ClusterView,
+        view: &ClusterModel,
         now: Duration,
     ) -> Vec<StoreId> {
         let leaving = state.stores().values();
@@ -91,7 +91,7 @@ impl Drains {
 }
 
 /// Returns whether a running operator has yet to add a peer on the store.
-fn is_target(view: &ClusterView, store: StoreId) -> bool {
+fn is_target(view: &ClusterModel, store: StoreId) -> bool {
     let mut steps = view
         .operators
         .values()

@@ -13,8 +13,9 @@ mod scattering;
 
 use super::history::ENDED_MAX;
 use super::*;
-use crate::schedule::{Change, HANDS_OFF};
+use crate::schedule::Change;
 use crate::state::{Command, Reply, StoreLife, StoreRecord};
+use crate::view::HANDS_OFF;
 use crate::view::RegionStats;
 
 const STORES: [u64; 3] = [1_000, 1_001, 1_002];

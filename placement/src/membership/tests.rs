@@ -3,7 +3,7 @@
 use tinykv_replica::RegionEpoch;
 
 use super::*;
-use crate::group::GROUP;
+use crate::machine::GROUP;
 use crate::state::{Command, MemberRecord, Refusal, Reply};
 
 fn record(id: u64, incarnation: u64) -> MemberRecord {

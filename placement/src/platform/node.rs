@@ -23,8 +23,7 @@ use tonic::Status;
 use tonic::transport::Endpoint;
 
 use super::Platform;
-use crate::group::GROUP;
-use crate::machine::Machine;
+use crate::machine::{GROUP, Machine};
 use crate::readiness::Knowledge;
 use crate::state::Reply;
 

@@ -5,19 +5,24 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::ClusterModel;
 use crate::state::Settings;
-use crate::view::{ClusterView, RegionView, StoreState};
+use crate::view::{RegionView, StoreState};
 
 /// The view of the cluster at one point in time, with the current settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cluster<'a> {
-    pub(super) view: &'a ClusterView,
+    pub(super) view: &'a ClusterModel,
     pub(super) settings: &'a Settings,
     pub(super) now: Duration,
 }
 
 impl<'a> Cluster<'a> {
-    pub(crate) fn new(view: &'a ClusterView, settings: &'a Settings, now: Duration) -> Cluster<'a> {
+    pub(crate) fn new(
+        view: &'a ClusterModel,
+        settings: &'a Settings,
+        now: Duration,
+    ) -> Cluster<'a> {
         Cluster {
             view,
             settings,
@@ -30,12 +35,12 @@ impl<'a> Cluster<'a> {
         self.view.store_state(store, self.settings, self.now)
     }
 
-    /// See [`ClusterView::is_left_alone`].
+    /// See [`ClusterModel::is_left_alone`].
     pub(super) fn is_left_alone(self, region: &RegionView) -> bool {
         self.view.is_left_alone(region, self.settings, self.now)
     }
 
-    /// See [`ClusterView::is_avoided`].
+    /// See [`crate::view::ClusterView::is_avoided`].
     pub(super) fn is_avoided(self, region: GroupId, store: StoreId) -> bool {
         self.view.is_avoided(region, store, self.now)
     }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use tinykv_replica::StoreId;
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::reason::{Reason, Why};
 use super::{Action, replicas};
 use crate::state::Settings;
-use crate::view::{ClusterView, RegionView, StoreState};
+use crate::view::{RegionView, StoreState};
 
 /// Maximum number of messages about obstacles to a drain.
 const BLOCKED_MAX: usize = 5;
@@ -28,7 +29,7 @@ pub struct Remaining {
 
 /// Returns the peers and leaders left on a store. The result depends only on the arguments.
 pub fn remaining(
-    view: &ClusterView,
+    view: &ClusterModel,
     settings: &Settings,
     store: StoreId,
     now: Duration,

@@ -12,12 +12,13 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::reason::{Fact, Loser, Rule, Why};
 use super::scales::{Scales, gather};
 use super::{Action, Decision};
 use crate::state::Settings;
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// Maximum number of messages about obstacles to an eviction.
 const BLOCKED_MAX: usize = 5;
@@ -41,14 +42,14 @@ pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
     })
 }
 
-fn must_lead_nothing(view: &ClusterView, store: StoreId) -> bool {
+fn must_lead_nothing(view: &ClusterModel, store: StoreId) -> bool {
     let known = view.stores.get(&store);
     view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
 }
 
 /// Returns the first few reasons why leaders cannot leave the store, one sentence each.
 pub fn eviction_blocked(
-    view: &ClusterView,
+    view: &ClusterModel,
     settings: &Settings,
     store: StoreId,
     now: Duration,

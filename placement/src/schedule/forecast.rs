@@ -9,10 +9,12 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::Peer;
 
+use super::ClusterModel;
 use super::operator::copies;
-use super::{Decision, Ended, Ending, HANDS_OFF, Operator, OperatorIds, Step, plan};
+use super::{Decision, Ended, Ending, Operator, OperatorIds, Step, plan};
 use crate::state::Settings;
-use crate::view::{ClusterView, StoreState};
+use crate::view::HANDS_OFF;
+use crate::view::StoreState;
 
 /// Limit on the number of plans times the number of regions, about a few seconds of work.
 const WORK_MAX: usize = 4_000_000;
@@ -58,7 +60,7 @@ impl Speed {
 /// A simulated run of the scheduler. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Simulation {
-    pub(crate) view: ClusterView,
+    pub(crate) view: ClusterModel,
     pub(crate) settings: Settings,
     pub(crate) now: Duration,
     pub(crate) speed: Speed,

@@ -2,7 +2,7 @@
 //!
 //! A request becomes either a decision with the rule [`Rule::Manual`] or a refusal whose message
 //! suggests a fix. While its operator runs, nothing else is planned for the region. Afterwards the
-//! rules skip the region for [`HANDS_OFF`] as long as all its voters are healthy, so that a manual
+//! rules skip the region for [`HANDS_OFF`](crate::view::HANDS_OFF) as long as all its voters are healthy, so that a manual
 //! change is not undone within seconds.
 
 mod merging;
@@ -14,19 +14,16 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::operator::PEERS_MAX;
 use super::reason::{Fact, Reason, Rule};
 use super::{Action, Decision};
 use crate::state::Settings;
-use crate::view::{ClusterView, RegionView, StoreState};
+use crate::view::{RegionView, StoreState};
 
 pub use refusal::ManualRefusal;
-
-/// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
-/// unhealthy.
-pub const HANDS_OFF: Duration = Duration::from_secs(60);
 
 /// Maximum number of keys in one split. It matches the number that a region's leader executes at
 /// once.
@@ -85,7 +82,7 @@ impl Manual {
 
 /// Converts a request into a decision, or returns the reason for rejecting it.
 pub fn decide(
-    view: &ClusterView,
+    view: &ClusterModel,
     settings: &Settings,
     id: GroupId,
     request: &Manual,
@@ -125,7 +122,7 @@ pub fn decide(
 }
 
 /// Returns the region if it can currently accept a manual operator.
-pub fn check_free(view: &ClusterView, id: GroupId) -> Result<&RegionView, ManualRefusal> {
+pub fn check_free(view: &ClusterModel, id: GroupId) -> Result<&RegionView, ManualRefusal> {
     let Some(region) = view.regions.get(&id) else {
         return Err(ManualRefusal::UnknownRegion { region: id });
     };

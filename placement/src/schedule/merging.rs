@@ -15,11 +15,12 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::order::{Cause, Change};
 use crate::state::StoreLife;
-use crate::view::{ClusterView, RegionView, SplitThresholds};
+use crate::view::{RegionView, SplitThresholds};
 
 /// The two regions of a merge, as of the operator's start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Merge {
 
     /// Returns whether the merge has completed. Only a merge moves a region's first key to another
     /// region.
-    pub(super) fn is_done(&self, view: &ClusterView) -> bool {
+    pub(super) fn is_done(&self, view: &ClusterModel) -> bool {
         let elsewhere = |known: &RegionView| {
             known.region.contains(&self.range.0) && known.region.epoch.version > self.version
         };
@@ -147,7 +148,7 @@ pub(super) fn together(one: &RegionView, other: &RegionView) -> (u64, u64) {
 }
 
 /// Returns the lowest split thresholds of all stores, because a region may move to any of them.
-pub(super) fn splits(view: &ClusterView) -> SplitThresholds {
+pub(super) fn splits(view: &ClusterModel) -> SplitThresholds {
     let stores = view.stores.values();
     let there = stores.filter(|store| store.record.life != StoreLife::Tombstone);
     there.fold(SplitThresholds::default(), |lowest, store| {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Peer, StoreId};
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::merging::{self, Merge};
 use super::order::{Cause, Ending, Order, Progress};
@@ -18,7 +19,7 @@ use super::reason::{Reason, Rule};
 use super::step::Step;
 use super::{Action, Decision, Scores, replicas};
 use crate::state::{Settings, StoreLife};
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// Freshly allocated ids for one operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +97,7 @@ impl Operator {
     pub fn new(
         ids: OperatorIds,
         decision: Decision,
-        view: &ClusterView,
+        view: &ClusterModel,
         settings: &Settings,
         now: Duration,
     ) -> Option<Operator> {
@@ -134,7 +135,7 @@ impl Operator {
     }
 
     /// Skips the steps that the view shows as done, and returns the next action.
-    pub fn advance(&mut self, view: &ClusterView, settings: &Settings, now: Duration) -> Progress {
+    pub fn advance(&mut self, view: &ClusterModel, settings: &Settings, now: Duration) -> Progress {
         let cluster = Cluster::new(view, settings, now);
         self.advanced_at = now;
         let Some(region) = view.regions.get(&self.region) else {
@@ -193,7 +194,7 @@ impl Operator {
     /// Advances an operator whose region has no route. After a split, the right part may be
     /// reported first, which briefly leaves the left part without a route. That is the only case in
     /// which a region returns. A merge removes the region permanently.
-    fn without_region(&mut self, view: &ClusterView, now: Duration) -> Progress {
+    fn without_region(&mut self, view: &ClusterModel, now: Duration) -> Progress {
         let waited = now.saturating_sub(self.step_began_at);
         match self.steps.get(self.position) {
             Some(Step::Merge(merge)) if merge.is_done(view) => {

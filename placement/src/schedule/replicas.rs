@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
 use super::reason::{Fact, Loser, Reason, Rule, Why};
@@ -30,7 +31,7 @@ use super::scales::{Additions, why_occupied};
 use super::step::Step;
 use super::{Action, Decision};
 use crate::state::StoreLife;
-use crate::view::{ClusterView, Counts, RegionView, StoreState};
+use crate::view::{Counts, RegionView, StoreState};
 
 /// Checks every region and returns at most `room` decisions.
 pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
@@ -113,7 +114,7 @@ pub(super) fn has_alternative(cluster: Cluster<'_>, region: &RegionView, learner
 }
 
 /// Returns the counts of each store, including the peers that are being added to it.
-fn load(view: &ClusterView) -> BTreeMap<StoreId, Counts> {
+fn load(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
     let mut load = view.counts();
     for (id, operator) in view.operators.iter() {
         for step in operator.remaining() {

@@ -11,13 +11,14 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::ClusterModel;
 use super::Decision;
 use super::cluster::Cluster;
 use super::operator::Operator;
 use super::reason::{Loser, Rule, Why};
 use super::step::Step;
 use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
-use crate::view::{ClusterView, Counts, StoreState, StoreStats};
+use crate::view::{Counts, StoreState, StoreStats};
 
 /// A store that is silent for longer than this, just over two heartbeats, is excluded from
 /// balancing. Transferring a leader to a store that has just died would stall a healthy region.
@@ -168,7 +169,7 @@ impl Scales {
     }
 
     /// Excludes the stores whose leaders are being evicted.
-    pub(super) fn exclude_evicted(&mut self, view: &ClusterView) {
+    pub(super) fn exclude_evicted(&mut self, view: &ClusterModel) {
         for store in &view.evicted {
             if self.counts.remove(store).is_some() {
                 let (store, why) = (*store, Why::Evicted);
@@ -178,7 +179,7 @@ impl Scales {
     }
 
     /// Applies the effect of the remaining `steps` to the leader counts.
-    pub(super) fn foresee_leaders(&mut self, view: &ClusterView, id: GroupId, steps: &[Step]) {
+    pub(super) fn foresee_leaders(&mut self, view: &ClusterModel, id: GroupId, steps: &[Step]) {
         for step in steps {
             if let Step::TransferLeader { to, .. } = step {
                 if let Some(leader) = view.regions.get(&id).and_then(|known| known.leader) {
@@ -190,7 +191,7 @@ impl Scales {
     }
 
     /// Applies the effect of the remaining `steps` to the peer counts.
-    pub(super) fn foresee_peers(&mut self, view: &ClusterView, id: GroupId, steps: &[Step]) {
+    pub(super) fn foresee_peers(&mut self, view: &ClusterModel, id: GroupId, steps: &[Step]) {
         let there = |peer| {
             let region = view.regions.get(&id);
             region.is_some_and(|region| region.region.peer(peer).is_some())

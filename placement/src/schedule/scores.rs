@@ -3,9 +3,9 @@
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::ClusterModel;
 use super::Step;
 use super::scales::Scales;
-use crate::view::ClusterView;
 
 /// The counts of each store before and after a decision. Running operators count as completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Scores {
 }
 
 impl Scores {
-    pub(crate) fn new(view: &ClusterView, region: GroupId, steps: &[Step]) -> Scores {
+    pub(crate) fn new(view: &ClusterModel, region: GroupId, steps: &[Step]) -> Scores {
         let of_leaders = matches!(steps, [Step::TransferLeader { .. }]);
         let foresee = if of_leaders {
             Scales::foresee_leaders

@@ -17,10 +17,11 @@ use bytes::Bytes;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
+use super::ClusterModel;
 use super::cluster::Cluster;
 use super::merging::Merge;
 use super::order::{Cause, Change, Ending, Order, Progress};
-use crate::view::{ClusterView, RegionView};
+use crate::view::RegionView;
 
 /// Timeout for a leader transfer or a membership change that copies no data.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -88,7 +89,7 @@ pub enum Step {
 }
 
 impl Step {
-    pub(super) fn is_done(&self, view: &ClusterView, region: &RegionView) -> bool {
+    pub(super) fn is_done(&self, view: &ClusterModel, region: &RegionView) -> bool {
         match self {
             Step::AddLearner { peer, .. } => {
                 region.region.peer(*peer).is_some() && region.is_current(*peer)
@@ -274,7 +275,7 @@ fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<
 }
 
 /// Returns whether a region starts at each of the keys.
-fn begin_at(view: &ClusterView, keys: &[Bytes]) -> bool {
+fn begin_at(view: &ClusterModel, keys: &[Bytes]) -> bool {
     let found = view
         .regions
         .values()
@@ -285,7 +286,7 @@ fn begin_at(view: &ClusterView, keys: &[Bytes]) -> bool {
 
 /// Handles a split whose parts are not all known. The region that contains a key either has not
 /// reported since the split, or resulted from a different split.
-fn after_split(view: &ClusterView, version: u64, keys: &[Bytes]) -> Progress {
+fn after_split(view: &ClusterModel, version: u64, keys: &[Bytes]) -> Progress {
     let elsewhere = view.regions.values().find(|known| {
         let inside = |key: &Bytes| known.region.start != *key && known.region.contains(key);
         known.region.epoch.version > version && keys.iter().any(inside)

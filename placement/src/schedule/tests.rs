@@ -21,8 +21,10 @@ use bytes::Bytes;
 use tinykv_raft::Term;
 use tinykv_replica::{Peer, PeerRole, Region};
 
+use super::ClusterModel;
 use super::*;
 use crate::state::{StoreLife, StoreRecord};
+use crate::view::ClusterView;
 use crate::view::{RegionReport, RegionStats, StoreStats, StoreView};
 
 /// Everything in these tests happens around this time.
@@ -31,7 +33,7 @@ const NOW: Duration = Duration::from_secs(10_000);
 /// A cluster in which every store is up and steady and every region has led for long.
 #[derive(Clone)]
 struct World {
-    view: ClusterView,
+    view: ClusterModel,
     settings: Settings,
     next_peer: u64,
 }
@@ -40,11 +42,11 @@ impl World {
     /// Stores 1 to `stores`, all up; `wanted` voters per region.
     fn new(stores: u64, wanted: u32) -> World {
         let mut world = World {
-            view: ClusterView {
+            view: ClusterModel::new(ClusterView {
                 since: Duration::ZERO,
                 replicas_wanted: wanted,
                 ..ClusterView::default()
-            },
+            }),
             // Regions of these tests are all empty; merges are tested by those who want them.
             settings: Settings {
                 merge_limit: 0,

@@ -13,8 +13,8 @@ use super::{PATIENCE, Service, failure, millis, unavailable};
 use crate::convert::manual_from_proto;
 use crate::coordinator::{CancelRefusal, Found, Which};
 use crate::leadership::Leadership;
+use crate::schedule::ClusterModel;
 use crate::schedule::{Ended, Ending, Manual, ManualRefusal, Operator, check_free};
-use crate::view::ClusterView;
 
 impl Service {
     /// Starts an operator, and responds once it is admitted or rejected. Right after a failover,
@@ -217,7 +217,7 @@ pub(super) fn refusal_kind(reason: &ManualRefusal) -> ErrorType {
 }
 
 /// Returns the running operators, sorted by id.
-pub(super) fn list_running(view: &ClusterView, now: Duration) -> Vec<placement::OperatorStatus> {
+pub(super) fn list_running(view: &ClusterModel, now: Duration) -> Vec<placement::OperatorStatus> {
     let mut operators: Vec<&Operator> = view.operators.values().collect();
     operators.sort_by_key(|operator| operator.id);
     operators
@@ -226,7 +226,7 @@ pub(super) fn list_running(view: &ClusterView, now: Duration) -> Vec<placement::
         .collect()
 }
 
-fn show(view: &ClusterView, found: Found<'_>, now: Duration) -> placement::OperatorStatus {
+fn show(view: &ClusterModel, found: Found<'_>, now: Duration) -> placement::OperatorStatus {
     match found {
         Found::Running(operator) => show_running(view, operator, now),
         Found::Ended(ended) => show_ended(ended),
@@ -234,7 +234,7 @@ fn show(view: &ClusterView, found: Found<'_>, now: Duration) -> placement::Opera
 }
 
 fn show_running(
-    view: &ClusterView,
+    view: &ClusterModel,
     operator: &Operator,
     now: Duration,
 ) -> placement::OperatorStatus {

@@ -15,8 +15,9 @@ use crate::convert::{
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
 use crate::schedule::Cluster;
+use crate::schedule::ClusterModel;
 use crate::state::{Settings, State};
-use crate::view::{ClusterView, RegionView, StoreState};
+use crate::view::{RegionView, StoreState};
 
 /// Maximum number of regions in one response.
 const REGIONS_MAX: usize = 10_000;
@@ -187,7 +188,7 @@ impl placement::placement_server::Placement for Service {
 }
 
 /// Counts the regions that have all their configured voters and no unfinished replicas.
-pub(crate) fn count_complete(view: &ClusterView, settings: &Settings, now: Duration) -> usize {
+pub(crate) fn count_complete(view: &ClusterModel, settings: &Settings, now: Duration) -> usize {
     view.regions
         .values()
         .filter(|region| is_complete(view, region, settings, now))
@@ -197,7 +198,7 @@ pub(crate) fn count_complete(view: &ClusterView, settings: &Settings, now: Durat
 /// Returns whether the region has all its configured voters, and a leader has reported them as
 /// caught up and responsive during this leadership.
 fn is_complete(
-    view: &ClusterView,
+    view: &ClusterModel,
     region: &RegionView,
     settings: &Settings,
     now: Duration,
@@ -230,7 +231,7 @@ fn settings(state: &State) -> placement::Settings {
 }
 
 fn list_stores(
-    view: &ClusterView,
+    view: &ClusterModel,
     persisted: &State,
     readiness: &Readiness,
     monitor: &Monitor,
@@ -277,7 +278,7 @@ fn list_stores(
 
 fn list_regions(
     state: &State,
-    view: &ClusterView,
+    view: &ClusterModel,
     request: &placement::OverviewRequest,
     now: Duration,
 ) -> Vec<placement::RegionStatus> {
@@ -313,7 +314,7 @@ fn list_regions(
 
 /// Counts the stores in the given state.
 pub(crate) fn count_stores(
-    view: &ClusterView,
+    view: &ClusterModel,
     settings: &Settings,
     now: Duration,
     state: StoreState,

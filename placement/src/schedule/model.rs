@@ -1,0 +1,59 @@
+//! The scheduler's input: the view of the cluster, and the operators that are changing it.
+
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use super::{Cluster, Operators};
+use crate::state::Settings;
+use crate::view::{ClusterView, RegionView};
+
+/// A [`ClusterView`] with the running operators.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterModel {
+    view: ClusterView,
+    /// The running operators. By construction, each region has at most one.
+    pub operators: Operators,
+}
+
+impl ClusterModel {
+    /// Creates a model without operators.
+    pub fn new(view: ClusterView) -> ClusterModel {
+        ClusterModel {
+            view,
+            operators: Operators::default(),
+        }
+    }
+
+    /// Returns whether the rules must currently skip the region. A region is never skipped if it
+    /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
+    /// led from a full store. Such a region may not accept writes until it is repaired.
+    pub fn is_left_alone(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
+        let Some(alone) = self.left_alone.get(&region.region.id) else {
+            return false;
+        };
+        let leader = region.leader.and_then(|it| self.stores.get(&it.store));
+        if leader.is_some_and(|store| store.stats.is_out_of_space) {
+            return false;
+        }
+        let is_whole = region.voters().count() >= self.replicas_wanted as usize;
+        let cluster = Cluster::new(self, settings, now);
+        now < alone.until
+            && (is_whole || alone.lacks_on_purpose)
+            && cluster.all_healthy(region)
+            && cluster.first_damaged(region).is_none()
+    }
+}
+
+impl Deref for ClusterModel {
+    type Target = ClusterView;
+
+    fn deref(&self) -> &ClusterView {
+        &self.view
+    }
+}
+
+impl DerefMut for ClusterModel {
+    fn deref_mut(&mut self) -> &mut ClusterView {
+        &mut self.view
+    }
+}
