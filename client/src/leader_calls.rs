@@ -74,7 +74,7 @@ impl LeaderCalls {
         request: RawLockingRequest,
         patience: Duration,
     ) -> Option<RawLockingResponse> {
-        let deadline = self.raw.clock.now() + patience;
+        let deadline = self.raw.now() + patience;
         let called = self.raw.call(Point::At(key), deadline, |_| request.clone());
         called.await.ok().map(|(response, _)| response)
     }
@@ -85,7 +85,7 @@ impl LeaderCalls {
         request: R,
         patience: Duration,
     ) -> Option<R::Response> {
-        let deadline = self.driver.clock.now() + patience;
+        let deadline = self.driver.now() + patience;
         let called = self
             .driver
             .call(Point::At(key), deadline, |_| request.clone());

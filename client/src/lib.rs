@@ -25,7 +25,7 @@
 //!
 //! [`blocking`] is the same client for programs without an async runtime.
 //!
-//! The components are listed from the core outwards. All but the last three use no I/O, clock or
+//! The components are listed from the core outwards. All but the last four use no I/O, clock or
 //! randomness, so the simulator drives them unchanged:
 //!
 //! * [`routing`]: the cache of regions and stores.
@@ -65,6 +65,9 @@ mod leader_calls;
 mod transaction;
 
 pub mod blocking;
+
+#[doc(hidden)]
+pub mod simulation;
 
 /// The steps of a transaction's commit, without I/O. Public only for the simulator.
 #[doc(hidden)]

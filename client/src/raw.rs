@@ -237,6 +237,6 @@ impl RawClient {
 
     /// Returns the deadline of a call that starts now.
     fn deadline(&self) -> Duration {
-        self.driver.clock.now() + self.options.deadline
+        self.driver.now() + self.options.deadline
     }
 }

@@ -39,8 +39,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::sleep_until;
 
+use crate::simulation::Host;
 use crate::{Credentials, Options};
 use cluster::Cluster;
 use open::Mode;
@@ -123,6 +123,11 @@ impl TransactionClient {
         Ok(TransactionClient { cluster })
     }
 
+    pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> TransactionClient {
+        let cluster = Cluster::simulated(host, seed, limit);
+        TransactionClient { cluster }
+    }
+
     /// Runs `body` in a transaction and commits it. After a conflict, `body` is run again in a new
     /// transaction, so it should have no other side effects. A transaction that may have been
     /// committed is never retried.
@@ -182,13 +187,13 @@ impl TransactionClient {
                 Err(error) => Err(error),
             };
             drop(transaction);
-            let clock = self.cluster.driver.clock;
-            let until = clock.now() + backoff.next_wait();
+            let driver = &self.cluster.driver;
+            let until = driver.now() + backoff.next_wait();
             match ended {
                 Err(error) if error.is_retryable() && until < deadline => {}
                 ended => return ended,
             }
-            sleep_until(clock.instant(until)).await;
+            driver.sleep_until(until).await;
         }
     }
 
@@ -205,7 +210,7 @@ impl TransactionClient {
     }
 
     async fn open(&self, mode: Mode) -> Result<Transaction, TransactionError> {
-        let began = self.cluster.driver.clock.now();
+        let began = self.cluster.driver.now();
         Ok(Transaction::new(self.snapshot().await?, began, mode))
     }
 

@@ -30,6 +30,7 @@ use crate::placement::{self, CallError, Link, PlacementRequest};
 use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{OwnStore, RouteFallback};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
+use crate::simulation::Host;
 use crate::wire;
 
 /// Time to wait for placement before using the fallback. Longer than a placement failover.
@@ -56,6 +57,8 @@ pub(crate) struct Driver {
     routes: Mutex<Routes>,
     /// Generates the seeds of calls.
     seeds: Mutex<Random>,
+    /// Replaces the clock, the connections and placement in the simulator.
+    pub(crate) host: Option<Arc<dyn Host>>,
 }
 
 /// An attempt of a call, for its span.
@@ -92,6 +95,32 @@ impl Driver {
             fallback,
             routes: Mutex::new(Routes::new()),
             seeds: Mutex::new(Random::new(random_seed())),
+            host: None,
+        }
+    }
+
+    /// Creates a driver for transactional keys that runs in the simulator.
+    pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64) -> Driver {
+        Driver {
+            seeds: Mutex::new(Random::new(seed)),
+            host: Some(host),
+            ..Driver::new(&[], Asker::Encoded, None, Credentials::default())
+        }
+    }
+
+    /// Returns the time on the driver's monotonic clock.
+    pub(crate) fn now(&self) -> Duration {
+        match &self.host {
+            None => self.clock.now(),
+            Some(host) => host.now(),
+        }
+    }
+
+    /// Waits until [`Driver::now`] has reached `time`.
+    pub(crate) async fn sleep_until(&self, time: Duration) {
+        match &self.host {
+            None => sleep_until(self.clock.instant(time)).await,
+            Some(host) => host.sleep_until(time).await,
         }
     }
 
@@ -174,15 +203,24 @@ impl Driver {
                 store: target.peer.store,
             };
             let (connections, own) = (&self.connections, self.own.as_ref());
-            let answer = exchange(connections, own, self.clock, &target, messages);
-            match answer.await {
+            let answer = match &self.host {
+                None => exchange(connections, own, self.clock, &target, messages).await,
+                Some(host) => {
+                    let request = messages
+                        .take_command()
+                        .expect("simulated requests fit a stream");
+                    let response = host.send(&target, request).await;
+                    response.and_then(|response| messages.on_command_answered(response))
+                }
+            };
+            match answer {
                 Ok(()) => {
                     call.on_success(&mut self.routes.lock());
                     return Ok(target.route);
                 }
                 Err(failure) => {
                     debug!(region = %last.region, store = %last.store, %failure, "an attempt failed");
-                    call.on_failure(&mut self.routes.lock(), &failure, self.clock.now());
+                    call.on_failure(&mut self.routes.lock(), &failure, self.now());
                 }
             }
         }
@@ -217,13 +255,13 @@ impl Driver {
         deadline: Duration,
     ) -> Result<R::Response, Error> {
         let attempt = || {
-            let attempt_deadline = deadline.min(self.clock.now() + PATIENCE);
+            let attempt_deadline = deadline.min(self.now() + PATIENCE);
             self.placement.call_by(request.clone(), attempt_deadline)
         };
         let answered = placement::repeat(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
             error.is_temporary()
                 && self.lasting_failure().is_none()
-                && self.clock.now() + PLACEMENT_RETRY_INTERVAL < deadline
+                && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
         });
         answered.await.map_err(|error| {
             Error::before(match error {
@@ -243,7 +281,7 @@ impl Driver {
     }
 
     fn new_call(&self, access: Access, point: Point, deadline: Duration) -> Call {
-        let now = self.clock.now();
+        let now = self.now();
         let seed = self.seeds.lock().next_u64();
         Call::new(access, point, now, deadline.saturating_sub(now), seed)
     }
@@ -256,11 +294,11 @@ impl Driver {
     /// Executes the steps of a call up to its next attempt.
     async fn until_sent(&self, call: &mut Call) -> Result<Target, Error> {
         loop {
-            let step = call.next(&self.routes.lock(), self.clock.now());
+            let step = call.next(&self.routes.lock(), self.now());
             match step {
                 Step::Send(target) => return Ok(target),
                 Step::GiveUp(error) => return Err(error),
-                Step::Wait { until } => sleep_until(self.clock.instant(until)).await,
+                Step::Wait { until } => self.sleep_until(until).await,
                 Step::Locate { point, timeout } => {
                     let located = self.look_up(&point, timeout).await;
                     if located.is_err()
@@ -268,7 +306,7 @@ impl Driver {
                     {
                         return Err(Error::before(reason));
                     }
-                    call.on_located(&mut self.routes.lock(), located, self.clock.now());
+                    call.on_located(&mut self.routes.lock(), located, self.now());
                 }
                 Step::FindStore { store, timeout } => {
                     let found = self.find_store(store, timeout).await;
@@ -277,7 +315,7 @@ impl Driver {
                     {
                         return Err(Error::before(reason));
                     }
-                    call.on_store(&mut self.routes.lock(), store, found, self.clock.now());
+                    call.on_store(&mut self.routes.lock(), store, found, self.now());
                 }
             }
         }
@@ -297,6 +335,9 @@ impl Driver {
     }
 
     fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Route> {
+        if let Some(host) = &self.host {
+            return host.locate(point);
+        }
         let deadline = self.lookup_deadline(timeout);
         Box::pin(async move {
             let located = lookup::locate(&self.placement, self.asker, point, deadline).await;
@@ -308,6 +349,10 @@ impl Driver {
     }
 
     fn find_store(&self, store: StoreId, timeout: Duration) -> Lookup<'_, String> {
+        if self.host.is_some() {
+            // The simulator delivers by the store's id.
+            return Box::pin(async move { Ok(store.to_string()) });
+        }
         let deadline = self.lookup_deadline(timeout);
         Box::pin(async move {
             let found = lookup::store_address(&self.placement, store, deadline).await;
@@ -323,6 +368,6 @@ impl Driver {
             Some(_) => timeout.min(PATIENCE),
             None => timeout,
         };
-        self.clock.now() + timeout
+        self.now() + timeout
     }
 }

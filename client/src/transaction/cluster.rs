@@ -16,6 +16,7 @@ use super::{Timestamp, TransactionError, TransactionOptions};
 use crate::error::{Error, Reason};
 use crate::routing::Point;
 use crate::shell::Driver;
+use crate::simulation::Host;
 
 /// The state shared by all transactions of a client.
 #[derive(Debug)]
@@ -25,9 +26,14 @@ pub(crate) struct Cluster {
     keyspace: Keyspace,
     /// The time limit of a call.
     limit: Duration,
-    runtime: Handle,
-    /// Tasks that continue after a call has returned.
-    background: Mutex<JoinSet<()>>,
+    background: Background,
+}
+
+/// Runs the tasks that continue after a call has returned.
+#[derive(Debug)]
+enum Background {
+    Tokio(Handle, Mutex<JoinSet<()>>),
+    Simulated(Arc<dyn Host>),
 }
 
 /// The keyspace that contains a client's keys.
@@ -44,7 +50,7 @@ impl Cluster {
         options: TransactionOptions,
     ) -> Result<Arc<Cluster>, TransactionError> {
         let driver = Driver::new(placements, Asker::Encoded, None, options.credentials);
-        let deadline = driver.clock.now() + options.deadline;
+        let deadline = driver.now() + options.deadline;
         let keyspace = match options.keyspace {
             Some(name) => Keyspace::load(&driver, name, deadline).await?,
             None => Keyspace::default(),
@@ -55,19 +61,35 @@ impl Cluster {
             timestamps: Timestamps::default(),
             keyspace,
             limit: options.deadline,
-            runtime: Handle::current(),
-            background: Mutex::default(),
+            background: Background::Tokio(Handle::current(), Mutex::default()),
         }))
+    }
+
+    /// Creates the state of a client that runs in the simulator.
+    pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> Arc<Cluster> {
+        Arc::new(Cluster {
+            driver: Driver::simulated(Arc::clone(&host), seed),
+            timestamps: Timestamps::default(),
+            keyspace: Keyspace::default(),
+            limit,
+            background: Background::Simulated(host),
+        })
     }
 
     /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Duration {
-        self.driver.clock.now() + self.limit
+        self.driver.now() + self.limit
     }
 
     /// Returns a timestamp later than all those allocated before this call.
     pub(crate) async fn now(&self, deadline: Duration) -> Result<Timestamp, Error> {
-        self.timestamps.draw(&self.driver, deadline).await
+        let Some(host) = &self.driver.host else {
+            return self.timestamps.draw(&self.driver, deadline).await;
+        };
+        host.timestamp(deadline).await.ok_or_else(|| {
+            let cause = "no timestamp in time".to_owned();
+            Error::before(Reason::PlacementUnreachable { cause })
+        })
     }
 
     /// Ensures that all future commits have timestamps later than `at`.
@@ -85,15 +107,22 @@ impl Cluster {
     /// Spawns a background task that may outlive its caller. It ends with the runtime at the
     /// latest.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let mut background = self.background.lock();
-        while background.try_join_next().is_some() {}
-        background.spawn_on(work, &self.runtime);
+        match &self.background {
+            Background::Tokio(runtime, tasks) => {
+                let mut tasks = tasks.lock();
+                while tasks.try_join_next().is_some() {}
+                tasks.spawn_on(work, runtime);
+            }
+            Background::Simulated(host) => host.spawn(Box::pin(work)),
+        }
     }
 
     /// Waits for all background tasks.
     pub(crate) async fn settle(&self) {
-        let mut background = std::mem::take(&mut *self.background.lock());
-        while background.join_next().await.is_some() {}
+        if let Background::Tokio(_, tasks) = &self.background {
+            let mut tasks = std::mem::take(&mut *tasks.lock());
+            while tasks.join_next().await.is_some() {}
+        }
     }
 }
 

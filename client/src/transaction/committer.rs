@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb::{self, prewrite_request::PessimisticAction};
 
 use super::commit::{Commit, Refusal, Step, is_small, is_whole};
@@ -39,7 +40,7 @@ impl Committer {
     ) -> Result<Timestamp, TransactionError> {
         let holder = held.holder.clone();
         let end = holder.cluster.deadline();
-        let left = end.saturating_sub(holder.cluster.driver.clock.now());
+        let left = end.saturating_sub(holder.cluster.driver.now());
         let keys: Vec<Bytes> = mutations.iter().map(|it| it.key.clone()).collect();
         let mut committer = Committer {
             held,
@@ -90,7 +91,8 @@ impl Committer {
     /// Prewrites the unlocked keys, and keeps the rejected ones for a retry.
     async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
         let unlocked = std::mem::take(&mut self.unlocked);
-        if self.chosen.is_some() || is_whole(unlocked.len(), self.keys.len()) {
+        let may_commit = self.chosen.is_some() || is_whole(unlocked.len(), self.keys.len());
+        if may_commit && !planted(Mutant::LostPrewriteCalledRolledBack) {
             commit.on_tried_at_once();
         }
         let certain = self.held.keys.len();
@@ -115,7 +117,11 @@ impl Committer {
                     .keys
                     .extend(mutations.iter().map(|it| it.key.clone()));
                 let chosen = self.chosen.filter(|_| answer.min_commit_ts != 0);
-                self.chosen = chosen.map(|at| at.max(Timestamp(answer.min_commit_ts)));
+                let latest = |at: Timestamp| match planted(Mutant::AsyncCommitTooEarly) {
+                    false => at.max(Timestamp(answer.min_commit_ts)),
+                    true => Timestamp(answer.min_commit_ts),
+                };
+                self.chosen = chosen.map(latest);
             } else {
                 refusals.extend(answer.errors.into_iter().map(convert::refusal));
                 self.unlocked.extend_from_slice(mutations);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
-use tokio::time::sleep;
 
 use super::cluster::Cluster;
 use super::fate::{Fate, Lock};
@@ -69,7 +68,7 @@ impl Drop for Held {
 impl Holder {
     /// Returns the TTL for a lock taken now, in milliseconds from the transaction's start.
     pub(crate) fn life_ms(&self) -> u64 {
-        let age = self.cluster.driver.clock.now().saturating_sub(self.began);
+        let age = self.cluster.driver.now().saturating_sub(self.began);
         u64::try_from((age + LOCK_LIFE).as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -90,17 +89,14 @@ impl Holder {
     pub(crate) async fn heartbeats(self) {
         let driver = &self.cluster.driver;
         loop {
-            sleep(HEARTBEAT_INTERVAL).await;
+            driver.sleep_until(driver.now() + HEARTBEAT_INTERVAL).await;
             let request = |_: &_| kvrpcpb::TxnHeartBeatRequest {
                 context: self.context(),
                 primary_lock: self.primary.clone(),
                 start_version: self.start.0,
                 advise_lock_ttl: self.life_ms(),
             };
-            let (point, deadline) = (
-                Point::At(self.primary.clone()),
-                driver.clock.now() + LOCK_LIFE,
-            );
+            let (point, deadline) = (Point::At(self.primary.clone()), driver.now() + LOCK_LIFE);
             // The commit detects a lost lock.
             let _ = Box::pin(driver.call(point, deadline, request)).await;
         }

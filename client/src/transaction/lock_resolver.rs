@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb;
-use tokio::time::sleep_until;
 
 use super::cluster::Cluster;
 use super::commit::Refusal;
@@ -61,7 +61,7 @@ impl LockResolver {
         cluster: &Cluster,
         locks: Vec<Lock>,
     ) -> Result<(), TransactionError> {
-        let since = *self.since.get_or_insert(cluster.driver.clock.now());
+        let since = *self.since.get_or_insert(cluster.driver.now());
         let now = cluster.now(self.deadline).await?;
         let mut in_the_way = None;
         let mut by_transaction: BTreeMap<Timestamp, Vec<Lock>> = BTreeMap::new();
@@ -80,12 +80,13 @@ impl LockResolver {
                     self.deadline,
                 )
                 .await?;
-            let waited = cluster.driver.clock.now().saturating_sub(since);
+            let waited = cluster.driver.now().saturating_sub(since);
             match self.asker.decide(lock, fate, now, waited) {
                 Decision::PassOver => self.passed.push(start.0),
                 Decision::ReadThrough => self.committed.push(start.0),
                 Decision::Finish(commit) => {
                     let keys = locks.into_iter().map(|lock| lock.key).collect();
+                    let commit = commit.filter(|_| !planted(Mutant::CommittedLockRolledBack));
                     cluster.finish(start, commit, keys, self.deadline).await?;
                 }
                 Decision::Wait => in_the_way = Some(lock.clone()),
@@ -95,11 +96,11 @@ impl LockResolver {
         let Some(lock) = in_the_way else {
             return Ok(());
         };
-        let until = cluster.driver.clock.now() + self.backoff.next_wait();
+        let until = cluster.driver.now() + self.backoff.next_wait();
         if until >= self.deadline {
             return Err(locked(&lock, now));
         }
-        sleep_until(cluster.driver.clock.instant(until)).await;
+        cluster.driver.sleep_until(until).await;
         Ok(())
     }
 }

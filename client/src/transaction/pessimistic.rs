@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
-use tokio::task::JoinSet;
-use tokio::time::timeout_at;
+use tokio::sync::oneshot;
 
 use super::commit::Refusal;
 use super::fate::Asker;
@@ -18,23 +17,24 @@ pub(crate) struct Reservations {
     held: Held,
     /// Heartbeats stop at the client's deadline, so that a transaction that never ends loses its
     /// locks.
-    _heartbeats: JoinSet<()>,
+    _heartbeats: oneshot::Sender<()>,
 }
 
 impl Reservations {
     pub(crate) fn new(holder: Holder) -> Reservations {
-        let until = holder
-            .cluster
-            .driver
-            .clock
-            .instant(holder.cluster.deadline());
-        let (mut tasks, heartbeats) = (JoinSet::new(), holder.clone().heartbeats());
-        tasks.spawn(async move {
-            let _elapsed = timeout_at(until, heartbeats).await;
+        let ((heartbeats, dropped), beating) = (oneshot::channel(), holder.clone());
+        let until = holder.cluster.deadline();
+        holder.cluster.spawn(async move {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                () = beating.cluster.driver.sleep_until(until) => {}
+                () = beating.clone().heartbeats() => {}
+            }
         });
         Reservations {
             held: Held::new(holder),
-            _heartbeats: tasks,
+            _heartbeats: heartbeats,
         }
     }
 

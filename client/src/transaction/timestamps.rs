@@ -89,9 +89,7 @@ impl Timestamps {
             count: u32::try_from(served.len()).expect("it is bounded"),
             ..pdpb::TsoRequest::default()
         };
-        let patience = driver
-            .clock
-            .instant(deadline.min(driver.clock.now() + SILENCE));
+        let patience = driver.clock.instant(deadline.min(driver.now() + SILENCE));
         let streamed = TimestampStream::ask(kept.take(), &driver.placement, request.clone());
         let drawn = match timeout_at(patience, streamed).await {
             Ok(Some((stream, answer))) => {

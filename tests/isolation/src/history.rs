@@ -125,6 +125,11 @@ impl History {
         });
     }
 
+    /// Records that a store reported the commit of the transaction that began at `start`.
+    pub fn saw_commit(&self, start: u64, commit: u64) {
+        self.state().told.insert(start, commit);
+    }
+
     /// Records that a rare situation occurred.
     pub fn probe(&self, name: &'static str) {
         self.state().probes.push(name);

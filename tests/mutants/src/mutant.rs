@@ -230,6 +230,12 @@ pub enum Mutant {
     CommitDoubtHidden,
     /// A process with a hung or very slow disk keeps leading its groups.
     StallIgnored,
+    /// The client commits asynchronously at the last region's timestamp instead of the latest one.
+    AsyncCommitTooEarly,
+    /// The client reports a failure although its unanswered prewrite may have committed.
+    LostPrewriteCalledRolledBack,
+    /// The client rolls back a lock that it meets, although the lock's transaction has committed.
+    CommittedLockRolledBack,
 }
 
 impl Mutant {
@@ -332,6 +338,9 @@ impl Mutant {
         Mutant::LeftWithoutSuccessor,
         Mutant::CommitDoubtHidden,
         Mutant::StallIgnored,
+        Mutant::AsyncCommitTooEarly,
+        Mutant::LostPrewriteCalledRolledBack,
+        Mutant::CommittedLockRolledBack,
     ];
 
     /// Returns the mutant with this name, ignoring case.
@@ -431,6 +440,9 @@ impl Mutant {
             | Mutant::LeftWithoutSuccessor => "R11",
             Mutant::CommitDoubtHidden => "K1, K8",
             Mutant::StallIgnored => "A2",
+            Mutant::AsyncCommitTooEarly => "T1",
+            Mutant::LostPrewriteCalledRolledBack => "K8",
+            Mutant::CommittedLockRolledBack => "T2",
         }
     }
 }

@@ -12,6 +12,12 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 
 /// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
+    "client_committed_in_one_phase",
+    "client_locked_for_two_phases",
+    "client_locked_for_an_asynchronous_commit",
+    "client_locked_for_update",
+    "client_resolved_a_lock",
+    "client_died",
     "leader_elected",
     "read_in_lease",
     "read_index",
@@ -85,6 +91,7 @@ const MUST_HIT: &[&str] = &[
 ];
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
+    "client_commit_undetermined",
     "outdated_order_ignored",
     "log_read_again",
     "value_read_again",

@@ -21,7 +21,8 @@
 //! administrator, and clients get their routes directly from the simulator.
 //!
 //! Clients run the cores of `tinykv-client` and exchange wire protocol messages with the stores.
-//! Their requests come from one of two independent workload generators.
+//! Their requests come from one of two independent workload generators. MVCC transactions also run
+//! through the whole `TransactionClient`. The Redis server is not simulated.
 //!
 //! A run has two phases. In the safety phase any component may fail, and the invariants must hold
 //! after each event. In the liveness phase all faults are healed, and these conditions must hold

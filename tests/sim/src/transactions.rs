@@ -1,8 +1,10 @@
 //! Transactional clients, called tellers, that transfer money between accounts across all regions
 //! and run other [jobs](tinykv_isolation::jobs).
 //!
-//! Tellers use the wire protocol of TiKV's clients, and route requests with the cores of
-//! `tinykv-client`. A teller may crash between any two messages, and any request may arrive again
+//! One teller runs the shipped `TransactionClient` ([`program`]). The others send what TiKV's clients
+//! send, and route requests with the cores of `tinykv-client`.
+//!
+//! A teller may crash between any two messages, and any request may arrive again
 //! seconds later. All reads and commits are recorded in a [history](tinykv_isolation::history),
 //! which is checked as a whole. Every read must see exactly the commits up to its timestamp.
 //!
@@ -11,8 +13,10 @@
 //! because placement allocates the timestamps.
 
 mod backups;
+mod client_host;
 mod commit;
 mod net;
+mod program;
 mod races;
 mod reserve;
 mod teller;
@@ -55,6 +59,14 @@ pub(super) struct Bank {
     draws: Vec<(u64, oneshot::Sender<u64>)>,
 }
 
+/// A dropped transaction spawns its rollback, which would keep the network alive from its own queue.
+impl Drop for Bank {
+    fn drop(&mut self) {
+        self.tasks = Tasks::default();
+        while !self.net.take().is_empty() {}
+    }
+}
+
 impl Bank {
     /// Creates a bank whose accounts are the first few of `keys`. `index` is its client number.
     pub(super) fn new(index: usize, keys: Vec<String>, mut random: Prng) -> Bank {
@@ -93,6 +105,9 @@ impl Bank {
             // version.
             self.tellers += 1;
             self.tasks.spawn(self.teller().chase_changes());
+        } else {
+            self.tellers += 1;
+            self.tasks.spawn(self.teller().run_program());
         }
     }
 

@@ -126,6 +126,7 @@ methods!(
     Commit: kvrpcpb::CommitRequest => |_| Told::Done,
     CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Told::Done,
     CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Told::Done,
+    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| Told::Done,
     BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Told::Done,
     ScanLock: kvrpcpb::ScanLockRequest => |_| Told::Done,
     PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Told::Done,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Call, Failure, LookupFailure, Step, Target};
-use tinykv_client::routing::{Point, Routes};
+use tinykv_client::routing::{Point, Route, Routes};
 use tinykv_client::wire::{self, Ask};
 use tinykv_env::Prng;
 use tinykv_keys::Asker;
@@ -203,18 +203,7 @@ impl Net {
                 Step::GiveUp(_) => return Err(GaveUp),
                 Step::Wait { until } => self.sleep(until.saturating_sub(now)).await,
                 Step::Locate { .. } => {
-                    let told = self
-                        .ask(|done| Syscall::Locate(asker, key.clone(), done))
-                        .await;
-                    let leader = told.leader;
-                    let region = match asker {
-                        Asker::Raw => told.region,
-                        _ => told.region.map(wire::decode_bounds),
-                    };
-                    let route = region.and_then(|it| wire::route(it, leader.as_ref()));
-                    let located = route.ok_or(LookupFailure::NoLeader {
-                        message: "ask again".to_owned(),
-                    });
+                    let located = self.locate(asker, &key).await;
                     call.on_located(&mut self.state().routes[view], located, now);
                 }
                 Step::FindStore { store, .. } => {
@@ -293,7 +282,7 @@ impl Net {
     }
 
     /// Sends one attempt. With `limit_ms`, the call may time out while its command is in flight.
-    async fn send<R>(
+    pub(super) async fn send<R>(
         self: &Arc<Net>,
         target: &Target,
         request: R,
@@ -322,6 +311,21 @@ impl Net {
         };
         let response = R::Response::decode(answer).expect("what was encoded can be decoded");
         wire::verdict::<R>(response)
+    }
+
+    /// Asks placement for the route of a key.
+    pub(super) async fn locate(&self, asker: Asker, key: &Bytes) -> Result<Route, LookupFailure> {
+        let found = self
+            .ask(|done| Syscall::Locate(asker, key.clone(), done))
+            .await;
+        let region = match asker {
+            Asker::Raw => found.region,
+            _ => found.region.map(wire::decode_bounds),
+        };
+        let route = region.and_then(|it| wire::route(it, found.leader.as_ref()));
+        route.ok_or(LookupFailure::NoLeader {
+            message: "ask again".to_owned(),
+        })
     }
 
     fn mark(&self) -> Mark {

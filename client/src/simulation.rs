@@ -1,0 +1,42 @@
+//! Lets the simulator run [`TransactionClient`](crate::TransactionClient) in virtual time.
+//!
+//! A [`Host`] replaces the clock, the runtime, the connections and placement. Routing, retries, lock
+//! resolution and all forms of commit are the code that programs run.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Request;
+use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Response;
+
+use crate::retry::{Failure, LookupFailure, Target};
+use crate::routing::{Point, Route};
+use crate::{Timestamp, TransactionClient};
+
+/// The environment of a simulated client.
+pub trait Host: Debug + Send + Sync {
+    /// Returns the time on a monotonic clock.
+    fn now(&self) -> Duration;
+    /// Waits until the clock has reached `time`.
+    fn sleep_until(&self, time: Duration) -> BoxFuture<'_, ()>;
+    /// Runs a task in the background.
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+    /// Returns a new timestamp from placement, or `None` if there is none by `deadline`.
+    fn timestamp(&self, deadline: Duration) -> BoxFuture<'_, Option<Timestamp>>;
+    /// Looks up the region that contains a point.
+    fn locate<'a>(&'a self, point: &'a Point) -> BoxFuture<'a, Result<Route, LookupFailure>>;
+    /// Makes one attempt of a call, within the target's timeout.
+    fn send<'a>(
+        &'a self,
+        target: &'a Target,
+        request: Request,
+    ) -> BoxFuture<'a, Result<Response, Failure>>;
+}
+
+/// Returns a client that runs on `host`. `seed` determines its jitter, and `limit` is the time limit of
+/// a call.
+pub fn transaction_client(host: Arc<dyn Host>, seed: u64, limit: Duration) -> TransactionClient {
+    TransactionClient::simulated(host, seed, limit)
+}
