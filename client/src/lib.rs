@@ -83,8 +83,8 @@ pub use error::{BatchError, Conflict, Doubt, Error, FailedPart, RangeError, Reas
 pub use leader_calls::LeaderCalls;
 pub use range::{Checksum, Scan};
 pub use raw::{
-    Condition, EncodedTransaction, Expired, Expiring, Expiry, ExpiryScan, Location, Options,
-    PutOptions, RawClient, ScanStream, Swap, TransactError, WriteBatch,
+    Condition, EncodedSteps, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions,
+    RawClient, ScanStream, StepsError, Swap, WriteBatch,
 };
 pub use route_fallback::{OwnStore, RouteFallback};
 pub use tinykv_tls::{Credentials, Tls, TlsError};
@@ -105,3 +105,11 @@ pub type Chapter = Attempt;
 // Traits have no aliases, so this former name cannot carry a deprecation warning.
 #[doc(hidden)]
 pub use route_fallback::RouteFallback as Whereabouts;
+
+/// The former name of [`EncodedSteps`].
+#[deprecated(note = "use `EncodedSteps`")]
+pub type EncodedTransaction = EncodedSteps;
+
+// The variants of an enum cannot be imported through a type alias.
+#[doc(hidden)]
+pub use raw::StepsError as TransactError;

@@ -5,7 +5,7 @@ mod batch;
 mod expiry;
 mod range;
 mod scan;
-mod transact;
+mod steps;
 mod write;
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::shell::{Driver, Rpc};
 pub use atomic::{Condition, PutOptions, Swap};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
-pub use transact::{EncodedTransaction, TransactError};
+pub use steps::{EncodedSteps, StepsError};
 pub use write::WriteBatch;
 
 /// Options of a client. The defaults suit most programs.

@@ -14,7 +14,7 @@
 //!           9 put if             condition:u8 expiry bytes bytes
 //!          10 remove             count:u32 bytes*
 //!          11 expire             ttl_ms:u64 bytes
-//!          12 transaction        (see `transaction`)
+//!          12 steps              (see `steps`)
 //!          13 to 21              (see `percolator`)
 //!          22 raise safe point   timestamp:u64
 //!          23 drop bodies        count:u32 bytes*
@@ -36,7 +36,7 @@
 
 mod locking;
 mod percolator;
-mod transaction;
+mod steps;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -60,7 +60,7 @@ const APPEND: u8 = 8;
 const PUT_IF: u8 = 9;
 const REMOVE: u8 = 10;
 const EXPIRE: u8 = 11;
-const TRANSACTION: u8 = 12;
+const STEPS: u8 = 12;
 const RAISE_SAFE_POINT: u8 = 22;
 const DROP_BODIES: u8 = 23;
 const DESTROY: u8 = 24;
@@ -156,9 +156,9 @@ impl Command {
                 out.put_u64_le(*ttl_ms);
                 put_bytes(out, key);
             }
-            Operation::Transaction(transaction) => {
-                out.put_u8(TRANSACTION);
-                transaction::put(out, transaction);
+            Operation::Steps(list) => {
+                out.put_u8(STEPS);
+                steps::put(out, list);
             }
             Operation::Locking(command) => {
                 out.put_u8(LOCKING);
@@ -227,7 +227,7 @@ impl Command {
                     };
                     1 + expiry_len + bytes_len(key) + bytes_len(stored)
                 }
-                Operation::Transaction(transaction) => transaction::len(transaction),
+                Operation::Steps(list) => steps::len(list),
                 Operation::Percolator(command) => percolator::len(command),
                 Operation::Locking(command) => locking::len(command),
                 Operation::RaiseSafePoint(_) => 8,
@@ -286,7 +286,7 @@ impl Command {
                 ttl_ms: input.u64()?,
                 key: input.bytes()?,
             },
-            TRANSACTION => Operation::Transaction(transaction::get(&mut input)?),
+            STEPS => Operation::Steps(steps::get(&mut input)?),
             LOCKING => Operation::Locking(locking::get(&mut input)?),
             RAISE_SAFE_POINT => Operation::RaiseSafePoint(Timestamp(input.u64()?)),
             DROP_BODIES => Operation::DropBodies(input.list(Input::bytes)?),

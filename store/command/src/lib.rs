@@ -11,22 +11,23 @@
 //! encounters an unknown operation.
 
 pub mod limits;
+pub mod steps;
 pub mod value;
 
 mod codec;
 pub mod locking;
-pub mod transaction;
 
 use bytes::{Bytes, BytesMut};
-
-pub use tinykv_transaction::Command as Percolator;
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
 use crate::value::{PlacementTime, ValueError};
-pub use codec::CommandError;
 use locking::{Blocker, Locking};
-use transaction::{Transacted, Transaction};
+use steps::{StepList, StepsOutcome};
+
+pub use tinykv_transaction::Command as Percolator;
+
+pub use codec::CommandError;
 
 /// One command of a region's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,12 +114,12 @@ pub enum Operation {
         /// Time to live in milliseconds, as in [`Write`].
         ttl_ms: u64,
     },
-    /// Executes several steps atomically. Requires cluster version [`Operation::TRANSACTION_FROM`].
-    Transaction(Transaction),
-    /// Executes one command of a cross-region Percolator transaction. Its keys are user keys.
+    /// Executes several steps atomically. Requires cluster version [`Operation::STEPS_FROM`].
+    Steps(StepList),
+    /// Executes one command of an MVCC transaction. Its keys are user keys.
     /// Requires cluster version [`Operation::PERCOLATOR_FROM`].
     Percolator(Percolator),
-    /// Executes one command of a cross-region transaction on raw keys. Requires cluster version
+    /// Executes one command of a raw transaction. Requires cluster version
     /// [`Operation::PERCOLATOR_FROM`].
     Locking(Locking),
     /// Raises the region's safe point. Data that no reader at or after the safe point needs may
@@ -146,8 +147,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The first cluster version in which all stores support [`Operation::Transaction`].
-    pub const TRANSACTION_FROM: u32 = 3;
+    /// The first cluster version in which all stores support [`Operation::Steps`].
+    pub const STEPS_FROM: u32 = 3;
     /// The first cluster version in which all stores support [`Operation::Percolator`].
     pub const PERCOLATOR_FROM: u32 = 4;
 
@@ -180,7 +181,7 @@ impl Operation {
             | Operation::Expire { key, .. } => vec![key],
             Operation::BatchPut(writes) => writes.iter().map(|write| &write.key).collect(),
             Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.iter().collect(),
-            Operation::Transaction(transaction) => transaction.keys().collect(),
+            Operation::Steps(list) => list.keys().collect(),
             Operation::AdvanceTime
             | Operation::DeleteRange { .. }
             | Operation::Percolator(_)
@@ -293,8 +294,8 @@ pub enum Reply {
     Removed(u64),
     /// The outcome of changing a key's expiry.
     Expiry(Expiry),
-    /// The outcome of a transaction.
-    Transacted(Transacted),
+    /// The outcome of steps.
+    Steps(StepsOutcome),
     /// The outcome of a Percolator command, or the reasons it was rejected without effect.
     Percolated(Result<Answer, Vec<Refusal>>),
     /// The outcome of a locking command on raw keys.

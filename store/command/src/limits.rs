@@ -4,9 +4,9 @@
 /// this size.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
 
-/// Maximum number of steps in one transaction. The limit exists because applying a transaction
+/// Maximum number of steps in one step list. The limit exists because applying a step list
 /// reads the values of all its keys.
-pub const TRANSACTION_STEPS_MAX: usize = 1024;
+pub const STEPS_MAX: usize = 1024;
 
 /// Maximum time to live in milliseconds, small enough that adding it to a time cannot overflow.
 pub const TTL_MS_MAX: u64 = 1 << 62;

@@ -1,4 +1,4 @@
-//! Locks on raw keys: the commands and records that let a [transaction](crate::transaction) span
+//! Locks on raw keys: the commands and records that let a [transaction](crate::steps) span
 //! regions.
 //!
 //! Raw keys have no versions, so this is two-phase locking with a two-phase commit. A coordinator:

@@ -8,7 +8,7 @@ use tinykv_transaction::command::{
     Action, Assertion, Check, CheckStatus, LockKeys, Mutation, Prewrite,
 };
 
-use super::transaction::*;
+use super::steps::*;
 use super::*;
 use crate::value::StoredValue;
 
@@ -107,7 +107,7 @@ fn stored_value() -> impl Strategy<Value = StoredValue> {
     })
 }
 
-fn transaction() -> impl Strategy<Value = Transaction> {
+fn transaction() -> impl Strategy<Value = StepList> {
     let when = prop_oneof![
         Just(When::Always),
         Just(When::IfAbsent),
@@ -115,18 +115,18 @@ fn transaction() -> impl Strategy<Value = Transaction> {
         bytes().prop_map(When::IfIs),
     ];
     let step = (bytes(), when, change(), any::<bool>());
-    let step = step.prop_map(|(key, when, change, tells_payload)| Step {
+    let step = step.prop_map(|(key, when, change, returns_payload)| Step {
         key,
         when,
         change,
-        tells_payload,
+        returns_payload,
     });
     let expected = (bytes(), of(stored_value())).prop_map(|(key, value)| Expected { key, value });
     (vec(expected, 0..3), vec(step, 0..4))
-        .prop_map(|(expected, steps)| Transaction { expected, steps })
+        .prop_map(|(expected, steps)| StepList { expected, steps })
 }
 
-fn transacted() -> impl Strategy<Value = Transacted> {
+fn transacted() -> impl Strategy<Value = StepsOutcome> {
     use StepError::*;
     let errors = [
         NotAnInteger,
@@ -148,9 +148,9 @@ fn transacted() -> impl Strategy<Value = Transacted> {
         (0..errors.len()).prop_map(move |at| Err(errors[at])),
     ];
     prop_oneof![
-        vec(outcome, 0..5).prop_map(Transacted::Done),
-        Just(Transacted::Unexpected),
-        Just(Transacted::TooLong),
+        vec(outcome, 0..5).prop_map(StepsOutcome::Done),
+        Just(StepsOutcome::Unexpected),
+        Just(StepsOutcome::TooLong),
     ]
 }
 
@@ -298,7 +298,7 @@ fn locking() -> impl Strategy<Value = crate::locking::Locking> {
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         5 => update(),
-        5 => transaction().prop_map(Operation::Transaction),
+        5 => transaction().prop_map(Operation::Steps),
         9 => percolator().prop_map(Operation::Percolator),
         6 => locking().prop_map(Operation::Locking),
         1 => timestamp().prop_map(Operation::RaiseSafePoint),
@@ -336,8 +336,8 @@ fn encode(command: &Command) -> Bytes {
 
 proptest! {
     #[test]
-    fn an_outcome_survives_its_encoding(transacted in transacted()) {
-        prop_assert_eq!(Transacted::decode(&transacted.encode()), Ok(transacted));
+    fn an_outcome_survives_its_encoding(outcome in transacted()) {
+        prop_assert_eq!(StepsOutcome::decode(&outcome.encode()), Ok(outcome));
     }
 
     #[test]

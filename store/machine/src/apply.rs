@@ -11,7 +11,7 @@ mod ingest;
 mod locking;
 mod percolator;
 mod state;
-mod transaction;
+mod steps;
 mod update;
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ use crate::space;
 
 pub use percolator::is_garbage;
 pub use state::MachineState;
-pub use transaction::take_steps;
+pub use steps::take_steps;
 
 /// Applies commands on raw and transactional keys. It is stateless: all state is in the LSM tree
 /// and in the region's state.
@@ -91,7 +91,7 @@ impl StateMachine for StoreMachine {
             | Operation::Append { key, .. }
             | Operation::Expire { key, .. } => inside(key),
             Operation::PutIf { key, stored, .. } => inside(key).and_then(|()| plain(stored)),
-            Operation::Transaction(transaction) => transaction.keys().try_for_each(inside),
+            Operation::Steps(list) => list.keys().try_for_each(inside),
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
             Operation::Ingest(tables) | Operation::IngestNew(tables) => {
@@ -118,8 +118,8 @@ impl StateMachine for StoreMachine {
             | Operation::PutIf { key, .. }
             | Operation::Expire { key, .. } => vec![key.clone()],
             Operation::Remove { keys } => keys.clone(),
-            Operation::Transaction(transaction) => {
-                let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
+            Operation::Steps(list) => {
+                let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
                 keys.into_iter().collect()
             }
             Operation::Percolator(command) => Slot::wanted(command),
@@ -235,8 +235,8 @@ impl StateMachine for StoreMachine {
             Operation::Expire { key, ttl_ms } => {
                 return update::expire(key, ttl_ms, now, context);
             }
-            Operation::Transaction(transaction) => {
-                return transaction::transact(transaction, now, context);
+            Operation::Steps(list) => {
+                return steps::transact(list, now, context);
             }
             Operation::Percolator(command) => return percolator::carry_out(&command, context),
             Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),

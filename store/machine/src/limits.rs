@@ -4,9 +4,7 @@
 //! "definitely not applied".
 
 use bytes::Bytes;
-pub use tinykv_command::limits::{
-    ANSWER_BYTES_MAX, COMMAND_BYTES_MAX, TRANSACTION_STEPS_MAX, TTL_MS_MAX,
-};
+pub use tinykv_command::limits::{ANSWER_BYTES_MAX, COMMAND_BYTES_MAX, STEPS_MAX, TTL_MS_MAX};
 use tinykv_keys::LimitError;
 use tinykv_transaction::Timestamp;
 
@@ -67,8 +65,8 @@ pub enum Refused {
     /// See [`REMOVE_KEYS_MAX`].
     #[error("the request names {0} keys, {REMOVE_KEYS_MAX} are allowed; send it in parts")]
     TooManyKeys(usize),
-    /// See [`TRANSACTION_STEPS_MAX`].
-    #[error("the transaction has {0} steps, {TRANSACTION_STEPS_MAX} are allowed")]
+    /// See [`STEPS_MAX`].
+    #[error("the transaction has {0} steps, {STEPS_MAX} are allowed")]
     TooManySteps(usize),
     /// The request needs a newer cluster version, because stores of an older release could not
     /// decode it.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::PutOptions;
-use tinykv_command::transaction::{Step, Transaction};
+use tinykv_command::steps::{Step, StepList};
 
 use super::lcs::Wanted;
 use super::number;
@@ -176,7 +176,7 @@ pub(super) enum Call {
     },
     /// Executes steps atomically.
     Transact {
-        transaction: Transaction,
+        transaction: StepList,
         /// The form of the reply.
         form: Form,
     },
@@ -250,7 +250,7 @@ impl Access {
 impl Call {
     /// Creates a transaction with a single step.
     pub(super) fn one(step: Step, form: Form) -> Call {
-        let transaction = Transaction::one(step);
+        let transaction = StepList::one(step);
         Call::Transact { transaction, form }
     }
 

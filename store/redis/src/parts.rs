@@ -1,14 +1,14 @@
 //! Executes `EXEC` region by region, for stores started with `--resp-multi by-region`.
 
-use tinykv_client::{Error, RawClient, TransactError};
-use tinykv_command::transaction::{Change, Step, Transacted, Transaction};
+use tinykv_client::{Error, RawClient, StepsError};
+use tinykv_command::steps::{Change, Step, StepList, StepsOutcome};
 
 use super::reply::Reply;
 use super::transact::{Scope, hand_over, told, too_long};
 
 /// Executes the steps in as few parts as the region boundaries allow. The parts run sequentially,
 /// and each is atomic.
-pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Transacted, Reply> {
+pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<StepsOutcome, Reply> {
     let mut outcomes = vec![None; steps.len()];
     let mut taken = 0;
     // A stack: the last part runs next.
@@ -16,27 +16,27 @@ pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<Tr
     while let Some(mut part) = parts.pop() {
         let steps = part.iter().map(|at| steps[*at].clone()).collect();
         let expected = Vec::new();
-        match hand_over(client, Transaction { expected, steps }, Scope::OneRegion).await {
-            Ok(Transacted::Done(found)) => {
+        match hand_over(client, StepList { expected, steps }, Scope::OneRegion).await {
+            Ok(StepsOutcome::Done(found)) => {
                 taken += part.len();
                 for (at, outcome) in part.into_iter().zip(found) {
                     outcomes[at] = Some(outcome);
                 }
             }
-            Err(TransactError::Apart(_)) if part.len() > 1 => {
+            Err(StepsError::Apart(_)) if part.len() > 1 => {
                 let behind = part.split_off(part.len() / 2);
                 parts.extend([behind, part]);
             }
-            Ok(Transacted::TooLong | Transacted::Unexpected) => {
+            Ok(StepsOutcome::TooLong | StepsOutcome::Unexpected) => {
                 return Err(refused(taken, too_long()));
             }
-            Err(error @ TransactError::Call(Error::Undetermined { .. })) => {
+            Err(error @ StepsError::Call(Error::Undetermined { .. })) => {
                 return Err(told(error));
             }
             Err(error) => return Err(refused(taken, told(error))),
         }
     }
-    Ok(Transacted::Done(outcomes.into_iter().flatten().collect()))
+    Ok(StepsOutcome::Done(outcomes.into_iter().flatten().collect()))
 }
 
 /// Returns the indexes of the steps in execution order. Steps are sorted by key, so that those of
@@ -66,14 +66,14 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use tinykv_command::transaction::When;
+    use tinykv_command::steps::When;
 
     fn step(key: &'static str, change: Change) -> Step {
         Step {
             key: Bytes::from(key),
             when: When::Always,
             change,
-            tells_payload: false,
+            returns_payload: false,
         }
     }
 

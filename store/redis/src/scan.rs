@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use tinykv_client::Scan;
-use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_keys::{INTERNAL_KEYSPACE, KeyspaceMode, prefixed_key};
 
 use super::command::Page;
@@ -72,9 +72,9 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
         return Ok(key);
     }
     let look = step(cursor, Change::Read);
-    let found = match hand_over(&stores.client, Transaction::one(look), Scope::Keyspace).await {
-        Ok(Transacted::Done(outcomes)) => outcomes.into_iter().flatten().next(),
-        Ok(Transacted::Unexpected | Transacted::TooLong) => None,
+    let found = match hand_over(&stores.client, StepList::one(look), Scope::Keyspace).await {
+        Ok(StepsOutcome::Done(outcomes)) => outcomes.into_iter().flatten().next(),
+        Ok(StepsOutcome::Unexpected | StepsOutcome::TooLong) => None,
         Err(error) => return Err(told(error)),
     };
     let key = found.and_then(|outcome| outcome.previous);
@@ -92,7 +92,7 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
         payload: key,
         expiry: NextExpiry::After(CURSOR_AGE_MAX_MS),
     };
-    let put = Transaction::one(step(cursor, put));
+    let put = StepList::one(step(cursor, put));
     if let Err(error) = hand_over(&stores.client, put, Scope::Keyspace).await {
         tracing::debug!("a cursor is known to this store alone: {error}");
     }
@@ -105,7 +105,7 @@ fn step(cursor: u64, change: Change) -> Step {
     Step {
         key: Bytes::from(key.expect("the keyspace has three bytes")),
         when: When::Always,
-        tells_payload: change == Change::Read,
+        returns_payload: change == Change::Read,
         change,
     }
 }

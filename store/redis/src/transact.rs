@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::ValueEnum;
 use tinykv_client::retry::Access;
-use tinykv_client::{AttemptLog, Doubt, EncodedTransaction, Error, RawClient, TransactError};
+use tinykv_client::{AttemptLog, Doubt, EncodedSteps, Error, RawClient, StepsError};
 use tinykv_command::limits::COMMAND_BYTES_MAX;
-use tinykv_command::transaction::{Change, Expected, Step, Transacted, Transaction, When};
+use tinykv_command::steps::{Change, Expected, Step, StepList, StepsOutcome, When};
 
 use super::command::{Form, Queue, Queued, Watched};
 use super::limits::ANSWER_BYTES_MAX;
@@ -38,11 +38,11 @@ impl fmt::Display for Multi {
 }
 
 /// Executes a single command as a transaction.
-pub(super) async fn one(client: &RawClient, transaction: Transaction, form: Form) -> Outcome {
+pub(super) async fn one(client: &RawClient, transaction: StepList, form: Form) -> Outcome {
     match carry_out(client, transaction).await? {
-        Transacted::Done(outcomes) => Ok(form.reply(&outcomes)),
-        Transacted::Unexpected => Ok(Reply::Integer(0)),
-        Transacted::TooLong => Err(too_long()),
+        StepsOutcome::Done(outcomes) => Ok(form.reply(&outcomes)),
+        StepsOutcome::Unexpected => Ok(Reply::Integer(0)),
+        StepsOutcome::TooLong => Err(too_long()),
     }
 }
 
@@ -65,15 +65,15 @@ async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Rep
     let mut expected = Vec::with_capacity(keys.len());
     let mut bytes = 0;
     for key in keys {
-        let look = Transaction::one(Step {
+        let look = StepList::one(Step {
             key: key.clone(),
             when: When::Always,
             change: Change::Read,
-            tells_payload: true,
+            returns_payload: true,
         });
         let value = match carry_out(client, look).await? {
-            Transacted::Done(outcomes) => outcomes.into_iter().flatten().next(),
-            Transacted::Unexpected | Transacted::TooLong => None,
+            StepsOutcome::Done(outcomes) => outcomes.into_iter().flatten().next(),
+            StepsOutcome::Unexpected | StepsOutcome::TooLong => None,
         };
         let value = value.and_then(|outcome| outcome.previous);
         bytes += value.as_ref().map_or(0, |value| value.payload.len());
@@ -122,12 +122,12 @@ pub(super) async fn execute(
         // Watched keys require a single transaction, which compares them atomically with the
         // writes.
         Multi::ByRegion if expected.is_empty() => parts::carry_out(client, steps).await?,
-        _ => carry_out(client, Transaction { expected, steps }).await?,
+        _ => carry_out(client, StepList { expected, steps }).await?,
     };
     let outcomes = match done {
-        Transacted::Done(outcomes) => outcomes,
-        Transacted::Unexpected => return Ok(Reply::NullArray),
-        Transacted::TooLong => return Err(too_long()),
+        StepsOutcome::Done(outcomes) => outcomes,
+        StepsOutcome::Unexpected => return Ok(Reply::NullArray),
+        StepsOutcome::TooLong => return Err(too_long()),
     };
     let mut rest = &outcomes[..];
     let replies = forms.into_iter().map(|form| match form {
@@ -142,7 +142,7 @@ pub(super) async fn execute(
 }
 
 /// Executes a transaction atomically, across any number of regions.
-async fn carry_out(client: &RawClient, transaction: Transaction) -> Result<Transacted, Reply> {
+async fn carry_out(client: &RawClient, transaction: StepList) -> Result<StepsOutcome, Reply> {
     hand_over(client, transaction, Scope::AnyRegions)
         .await
         .map_err(told)
@@ -160,18 +160,18 @@ pub(super) enum Scope {
 /// Submits a transaction to the leader of the region that contains its lowest key.
 pub(super) async fn hand_over(
     client: &RawClient,
-    transaction: Transaction,
+    transaction: StepList,
     scope: Scope,
-) -> Result<Transacted, TransactError> {
+) -> Result<StepsOutcome, StepsError> {
     let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
     if keys.is_empty() {
-        return Ok(Transacted::Done(Vec::new()));
+        return Ok(StepsOutcome::Done(Vec::new()));
     }
     let access = match transaction.only_reads() {
         true => Access::Read,
         false => Access::Write,
     };
-    let encoded = EncodedTransaction {
+    let encoded = EncodedSteps {
         keys,
         has_keyspaces: scope == Scope::Keyspace,
         access,
@@ -181,9 +181,9 @@ pub(super) async fn hand_over(
         Scope::AnyRegions => Box::pin(client.transact_anywhere(encoded)).await?,
         Scope::OneRegion | Scope::Keyspace => client.transact(encoded).await?,
     };
-    Transacted::decode(&outcome).map_err(|error| {
+    StepsOutcome::decode(&outcome).map_err(|error| {
         let message = format!("the outcome cannot be read: {error}");
-        TransactError::Call(Error::Undetermined {
+        StepsError::Call(Error::Undetermined {
             doubt: Doubt::Told { message },
             story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
         })
@@ -197,10 +197,10 @@ pub(super) fn too_long() -> Reply {
     ))
 }
 
-pub(super) fn told(error: TransactError) -> Reply {
+pub(super) fn told(error: StepsError) -> Reply {
     match error {
-        TransactError::Call(error) => refused(error),
-        TransactError::Apart(keys) => {
+        StepsError::Call(error) => refused(error),
+        StepsError::Apart(keys) => {
             let [one, other] = keys.map(|key| key.escape_ascii().to_string());
             Reply::Error(format!(
                 "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \

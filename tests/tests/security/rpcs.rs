@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tinykv_cluster::Node;
-use tinykv_command::transaction::{Change, Step, Transaction, When};
+use tinykv_command::steps::{Change, Step, StepList, When};
 use tinykv_proto::{kvrpcpb as pb, security, store};
 use tinykv_tls::Channel;
 use tokio::time::Instant;
@@ -109,11 +109,11 @@ fn table() -> Vec<Row> {
         }]
     };
     let step = |change| {
-        Transaction::one(Step {
+        StepList::one(Step {
             key: KEY,
             when: When::Always,
             change,
-            tells_payload: true,
+            returns_payload: true,
         })
         .encode()
     };

@@ -14,7 +14,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::transaction::stored;
+use super::steps::stored;
 use super::{CommandError, Input, VERSION, bytes_len, put_bytes, put_len, put_optional};
 use crate::locking::{
     Answer, Blocker, Claim, Decision, Intent, Lock, Locking, Owner, Preparation, Record, Serial,

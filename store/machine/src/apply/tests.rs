@@ -4,7 +4,7 @@ mod ingest;
 mod locking;
 mod model;
 mod percolator;
-mod transactions;
+mod steps;
 mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};

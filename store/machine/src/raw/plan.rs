@@ -2,7 +2,7 @@
 //! the request happens here.
 
 use bytes::Bytes;
-use tinykv_command::transaction::{Change, ExpiryCondition, NextExpiry, Transaction, When};
+use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, StepList, When};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Command, Condition, NewExpiry, Operation, Swap, Write};
 
@@ -168,15 +168,13 @@ pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refuse
     })
 }
 
-/// Builds an operation from a transaction on user keys.
-pub fn transaction(space: Space, transaction: Transaction) -> Result<Operation, Refused> {
-    if transaction.steps.len() + transaction.expected.len() > limits::TRANSACTION_STEPS_MAX {
-        return Err(Refused::TooManySteps(transaction.steps.len()));
+/// Builds an operation from a step list on user keys.
+pub fn steps(space: Space, list: StepList) -> Result<Operation, Refused> {
+    if list.steps.len() + list.expected.len() > limits::STEPS_MAX {
+        return Err(Refused::TooManySteps(list.steps.len()));
     }
-    transaction
-        .keys()
-        .try_for_each(|key| space.check_key(key))?;
-    for step in &transaction.steps {
+    list.keys().try_for_each(|key| space.check_key(key))?;
+    for step in &list.steps {
         let (expiry, payload) = match &step.change {
             Change::Put { payload, expiry } => (*expiry, &payload[..]),
             Change::Expire { expiry, .. } => (*expiry, &[][..]),
@@ -189,21 +187,21 @@ pub fn transaction(space: Space, transaction: Transaction) -> Result<Operation, 
             limits::check_ttl_ms(ms)?;
         }
     }
-    let transaction = transaction.map_keys(|key| space.engine_key(key));
-    within_limit(Operation::Transaction(transaction))
+    let list = list.map_keys(|key| space.engine_key(key));
+    within_limit(Operation::Steps(list))
 }
 
-/// Converts a transaction into an equivalent compare-and-swap, for stores that do not support
-/// transactions. This works only for a single step that removes a value, or changes its expiry, if
+/// Converts a step list into an equivalent compare-and-swap, for stores that do not support
+/// steps. This works only for a single step that removes a value, or changes its expiry, if
 /// it has the expected payload.
 pub fn swap_of(operation: &Operation) -> Option<Operation> {
-    let Operation::Transaction(Transaction { expected, steps }) = operation else {
+    let Operation::Steps(StepList { expected, steps }) = operation else {
         return None;
     };
     let ([], [step]) = (&expected[..], &steps[..]) else {
         return None;
     };
-    let (When::IfIs(payload), false) = (&step.when, step.tells_payload) else {
+    let (When::IfIs(payload), false) = (&step.when, step.returns_payload) else {
         return None;
     };
     let swap = match &step.change {
@@ -247,7 +245,7 @@ pub fn within_limit(operation: Operation) -> Result<Operation, Refused> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tinykv_command::transaction::Step;
+    use tinykv_command::steps::Step;
 
     const PLAIN: Space = Space::Plain;
 
@@ -290,10 +288,10 @@ mod tests {
             key: Bytes::from_static(b"k"),
             when: When::IfIs(Bytes::from_static(b"me")),
             change,
-            tells_payload: false,
+            returns_payload: false,
         };
         let swap = |step| {
-            let operation = transaction(PLAIN, Transaction::one(step)).expect("fine");
+            let operation = steps(PLAIN, StepList::one(step)).expect("fine");
             swap_of(&operation)
         };
         let removed = compare_and_swap(PLAIN, b"k", Some(b"me"), None).expect("fine");

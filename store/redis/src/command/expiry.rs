@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::transaction::{Change, ExpiryCondition, NextExpiry, Step};
+use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, Step};
 use tinykv_command::value::PlacementTime;
 
 use super::steps::{self, Form};
@@ -63,7 +63,7 @@ pub(super) fn getex(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     };
     let only = ExpiryCondition::default();
     let expire = Step {
-        tells_payload: true,
+        returns_payload: true,
         ..steps::step(arguments.key(0)?, Change::Expire { expiry, only })
     };
     Ok(Action::Call(Call::one(expire, Form::Previous)))

@@ -1,7 +1,7 @@
 //! Generic commands, which apply to keys regardless of their values.
 
 use bytes::Bytes;
-use tinykv_command::transaction::Change;
+use tinykv_command::steps::Change;
 
 use super::steps::{self, Form};
 use super::{About, Action, Arguments, Call, Page, Reply, Session, help, integer, syntax_error};

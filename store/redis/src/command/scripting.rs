@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_command::limits::TTL_MS_MAX;
-use tinykv_command::transaction::{Change, ExpiryCondition, NextExpiry, Step, When};
+use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, Step, When};
 
 use super::steps::{self, Form};
 use super::{Action, Arguments, Call, Reply, Session, checked_key, help, integer, syntax_error};

@@ -1,7 +1,7 @@
 //! Converts commands into transaction steps, and step outcomes into replies.
 
 use bytes::Bytes;
-use tinykv_command::transaction::{
+use tinykv_command::steps::{
     Change, ExpiryCondition, NextExpiry, Step, StepError, StepOutcome, When,
 };
 use tinykv_command::value::PlacementTime;
@@ -148,14 +148,14 @@ pub(super) fn step(key: Bytes, change: Change) -> Step {
         key,
         when: When::Always,
         change,
-        tells_payload: false,
+        returns_payload: false,
     }
 }
 
 /// Creates a step that reads a value.
 pub(super) fn read(key: Bytes) -> Step {
     Step {
-        tells_payload: true,
+        returns_payload: true,
         ..step(key, Change::Read)
     }
 }

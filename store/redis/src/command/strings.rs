@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::{Condition, PutOptions};
 use tinykv_command::limits::TTL_MS_MAX;
-use tinykv_command::transaction::{Change, NextExpiry, Step};
+use tinykv_command::steps::{Change, NextExpiry, Step};
 
 use super::steps::{self, Form};
 use super::{Action, Arguments, Call, Reply, Session, Unit, checked_key, integer, syntax_error};
@@ -53,7 +53,7 @@ pub(super) fn set(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 key,
                 when: steps::when(condition),
                 change,
-                tells_payload: answers_previous,
+                returns_payload: answers_previous,
             };
             let form = match answers_previous {
                 true => Form::Previous,

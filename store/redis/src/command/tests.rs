@@ -1,6 +1,6 @@
 mod page;
 
-use tinykv_command::transaction::{Change, NextExpiry, When};
+use tinykv_command::steps::{Change, NextExpiry, When};
 use tinykv_command::value::PlacementTime;
 
 use super::*;
@@ -162,7 +162,7 @@ fn options_of_set() {
         }
     );
     assert_eq!(options("SET a 1 EX 2").ttl, Some(Duration::from_secs(2)));
-    for (line, expiry, tells_payload, form) in [
+    for (line, expiry, returns_payload, form) in [
         ("SET a 1 GET", NextExpiry::Never, true, Form::Previous),
         (
             "SET a 1 EXAT 5",
@@ -182,7 +182,7 @@ fn options_of_set() {
             key: key("a"),
             when: When::Always,
             change: Change::Put { payload, expiry },
-            tells_payload,
+            returns_payload,
         };
         assert_eq!(call(line), Call::one(put, form), "{line}");
     }
@@ -386,7 +386,7 @@ fn a_lock_is_released_by_its_holder_alone() {
         key: key("lock"),
         when: When::IfIs(key("me")),
         change: Change::Remove,
-        tells_payload: false,
+        returns_payload: false,
     };
     let release = Action::Call(Call::one(release, Form::Count));
     let Action::Answer(Reply::Bulk(digest)) = eval(&["SCRIPT", "LOAD", text]) else {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tinykv_command::limits::{COMMAND_BYTES_MAX, TRANSACTION_STEPS_MAX};
-use tinykv_command::transaction::{Expected, Step};
+use tinykv_command::limits::{COMMAND_BYTES_MAX, STEPS_MAX};
+use tinykv_command::steps::{Expected, Step};
 
 use super::steps::{self, Form};
 use super::table::Spec;
@@ -132,11 +132,11 @@ pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Sessio
         Queued::Answer(_) => 1,
         Queued::Steps { steps, .. } => steps.len(),
     };
-    if queue.bytes > COMMAND_BYTES_MAX || queue.steps > TRANSACTION_STEPS_MAX {
+    if queue.bytes > COMMAND_BYTES_MAX || queue.steps > STEPS_MAX {
         session.spoil();
         return Err(Reply::error(format!(
             "the transaction is too long and is aborted: the limits are {COMMAND_BYTES_MAX} \
-             bytes and {TRANSACTION_STEPS_MAX} steps"
+             bytes and {STEPS_MAX} steps"
         )));
     }
     match queue.is_spoilt {

@@ -1,7 +1,7 @@
 //! Commands that read or modify part of a value, and other compound string commands.
 
 use bytes::Bytes;
-use tinykv_command::transaction::{Change, Expected, NextExpiry, Step, Transaction};
+use tinykv_command::steps::{Change, Expected, NextExpiry, Step, StepList};
 use tinykv_keys::VALUE_BYTES_MAX;
 
 use super::steps::{self, Form};
@@ -61,7 +61,7 @@ pub(super) fn msetnx(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
         value: None,
     });
     Ok(Action::Call(Call::Transact {
-        transaction: Transaction {
+        transaction: StepList {
             expected: absent.collect(),
             steps: pairs.into_iter().map(steps::put).collect(),
         },
@@ -96,7 +96,7 @@ pub(super) fn lcs(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 /// Plans a change that returns the previous value.
 fn previous(arguments: &Arguments<'_>, change: Change) -> Plan {
     let step = Step {
-        tells_payload: true,
+        returns_payload: true,
         ..steps::step(arguments.key(0)?, change)
     };
     Ok(Action::Call(Call::one(step, Form::Previous)))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Condition, NewExpiry, Operation};
 use tinykv_machine::limits::Refused;
@@ -29,7 +29,7 @@ impl BackupService {
     ) -> Result<u64, Failed> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
-        let has_transactions = self.shared.cluster.cluster_version() >= Operation::TRANSACTION_FROM;
+        let has_transactions = self.shared.cluster.cluster_version() >= Operation::STEPS_FROM;
         match family {
             _ if absent.is_empty() => {}
             // If a key has received a value since it was read, the commit fails and the caller
@@ -78,15 +78,15 @@ impl BackupService {
                     at => NextExpiry::At(PlacementTime(at)),
                 },
             },
-            tells_payload: false,
+            returns_payload: false,
         };
-        let transaction = Transaction {
+        let transaction = StepList {
             expected: Vec::new(),
             steps: pairs.into_iter().map(step).collect(),
         };
         match self.raw.transact(to, transaction).await? {
-            Transacted::Done(_) => Ok(()),
-            Transacted::Unexpected | Transacted::TooLong => Err(Refused::AnswerTooLong.into()),
+            StepsOutcome::Done(_) => Ok(()),
+            StepsOutcome::Unexpected | StepsOutcome::TooLong => Err(Refused::AnswerTooLong.into()),
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::transaction::{Change, NextExpiry};
+use tinykv_command::steps::{Change, NextExpiry};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{NewExpiry, Operation, Reply, Swap};
 use tinykv_machine::limits::{self, Refused};
@@ -283,7 +283,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
             expiry: NewExpiry::After { ttl_ms },
             ..
         } => *ttl_ms > 0,
-        Operation::Transaction(transaction) => transaction.steps.iter().any(|step| {
+        Operation::Steps(list) => list.steps.iter().any(|step| {
             let (Change::Put { expiry, .. } | Change::Expire { expiry, .. }) = &step.change else {
                 return false;
             };
@@ -299,7 +299,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::Remove { .. }
         | Operation::Expire { .. }
         | Operation::Locking(_)
-        | Operation::Transaction(_) => true,
+        | Operation::Steps(_) => true,
         Operation::AdvanceTime
         | Operation::Percolator(_)
         | Operation::RaiseSafePoint(_)

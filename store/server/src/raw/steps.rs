@@ -1,10 +1,10 @@
-//! Single-region transactions. One that only reads a single value is served as an ordinary read;
+//! Step lists. One that only reads a single value is served as an ordinary read;
 //! all others become log entries.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::transaction::{StepOutcome, Transacted, Transaction};
+use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
 use tinykv_machine::limits::Refused;
@@ -13,9 +13,8 @@ use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
 
 use super::RawService;
-use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::request;
+use crate::serve::{Failed, request};
 
 impl Call for pb::RawTransactRequest {
     type Service = RawService;
@@ -42,26 +41,22 @@ impl RawService {
     pub(crate) async fn transact(
         &self,
         to: &Destination,
-        transaction: Transaction,
-    ) -> Result<Transacted, Failed> {
-        if let (true, [], [step]) = (
-            transaction.only_reads(),
-            &transaction.expected[..],
-            &transaction.steps[..],
-        ) {
+        list: StepList,
+    ) -> Result<StepsOutcome, Failed> {
+        if let (true, [], [step]) = (list.only_reads(), &list.expected[..], &list.steps[..]) {
             let found = self.get(to, step.key.clone()).await?;
-            return Ok(read(found, step.tells_payload));
+            return Ok(read(found, step.returns_payload));
         }
         let in_force = self.shared.cluster.cluster_version();
-        let mut operation = plan::transaction(to.space, transaction)?;
-        if in_force < Operation::TRANSACTION_FROM {
+        let mut operation = plan::steps(to.space, list)?;
+        if in_force < Operation::STEPS_FROM {
             operation = plan::swap_of(&operation).ok_or(Refused::ClusterVersion {
-                needed: Operation::TRANSACTION_FROM,
+                needed: Operation::STEPS_FROM,
                 in_force,
             })?;
         }
         match self.change(to, operation).await? {
-            Reply::Transacted(transacted) => Ok(transacted),
+            Reply::Steps(outcome) => Ok(outcome),
             Reply::Swapped {
                 succeeded,
                 previous,
@@ -71,17 +66,17 @@ impl RawService {
     }
 }
 
-/// Builds the outcome of a transaction that reads one value.
-fn read(found: Option<(StoredValue, PlacementTime)>, tells_payload: bool) -> Transacted {
+/// Builds the outcome of a step list that reads one value.
+fn read(found: Option<(StoredValue, PlacementTime)>, returns_payload: bool) -> StepsOutcome {
     let (mut previous, now) = found.unzip();
     let mut left = 0;
     if let (Some(value), Some(now)) = (&mut previous, now) {
         left = value.expires_at.map_or(0, |at| at.0.saturating_sub(now.0));
-        if !tells_payload {
+        if !returns_payload {
             value.payload = Bytes::new();
         }
     }
-    Transacted::Done(vec![Ok(StepOutcome {
+    StepsOutcome::Done(vec![Ok(StepOutcome {
         done: true,
         previous,
         number: i64::try_from(left).unwrap_or(i64::MAX),
@@ -89,14 +84,14 @@ fn read(found: Option<(StoredValue, PlacementTime)>, tells_payload: bool) -> Tra
     })])
 }
 
-/// Builds the outcome of a transaction that was executed as a compare-and-swap, without the
+/// Builds the outcome of a step list that was executed as a compare-and-swap, without the
 /// payload.
-fn swapped(done: bool, existed: bool) -> Transacted {
+fn swapped(done: bool, existed: bool) -> StepsOutcome {
     let previous = StoredValue {
         expires_at: None,
         payload: Bytes::new(),
     };
-    Transacted::Done(vec![Ok(StepOutcome {
+    StepsOutcome::Done(vec![Ok(StepOutcome {
         done,
         previous: existed.then_some(previous),
         number: 0,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::locking::{Answer, Locking, Status};
-use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
 use tinykv_keys::engine;
-use tinykv_machine::limits::{Refused, TRANSACTION_STEPS_MAX};
+use tinykv_machine::limits::{Refused, STEPS_MAX};
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
 use tinykv_proto::store as pb;
@@ -17,10 +17,9 @@ use tokio::sync::oneshot;
 
 use super::RawService;
 use super::locks::{Participants, coordinator};
-use crate::serve::Failed;
 use crate::serve::call::{Call, Destination};
-use crate::serve::request;
 use crate::serve::routing::RegionError;
+use crate::serve::{Failed, request};
 
 impl Call for pb::RawWriteRequest {
     type Service = RawService;
@@ -36,7 +35,7 @@ impl Call for pb::RawWriteRequest {
             let steps = self.mutations.into_iter().map(step).collect();
             let expected = Vec::new();
             calls
-                .transact_anywhere(&to, Transaction { expected, steps })
+                .transact_anywhere(&to, StepList { expected, steps })
                 .await?;
             return Ok(response);
         }
@@ -71,7 +70,7 @@ impl Call for pb::RawLockingRequest {
         };
         let keys = command.keys();
         // A copy step has two keys.
-        if keys.len() > 2 * TRANSACTION_STEPS_MAX {
+        if keys.len() > 2 * STEPS_MAX {
             return Err(Refused::TooManySteps(keys.len()).into());
         }
         keys.iter().try_for_each(|key| to.space.check_key(key))?;
@@ -91,8 +90,8 @@ impl RawService {
     async fn transact_anywhere(
         &self,
         to: &Destination,
-        transaction: Transaction,
-    ) -> Result<Transacted, Failed> {
+        transaction: StepList,
+    ) -> Result<StepsOutcome, Failed> {
         let view = self.check_here(&to.target)?.view();
         let is_here = |key: &Bytes| {
             view.state
@@ -103,7 +102,7 @@ impl RawService {
             return self.transact(to, transaction).await;
         }
         self.check_locks_allowed(to)?;
-        let now = self.time_for(&plan::transaction(to.space, transaction.clone())?)?;
+        let now = self.time_for(&plan::steps(to.space, transaction.clone())?)?;
         self.shared.admission.wait_for_memory().await;
         let participants = Participants {
             platform: Arc::clone(&self.shared.platform),
@@ -177,6 +176,6 @@ fn step(mutation: pb::RawMutation) -> Step {
         key: mutation.key,
         when: When::Always,
         change: mutation.value.map_or(Change::Remove, put),
-        tells_payload: false,
+        returns_payload: false,
     }
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_command::transaction::Change;
+use tinykv_command::steps::Change;
 use tinykv_command::{Operation, Percolator};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
@@ -134,8 +134,8 @@ pub fn frees_space(operation: &Operation) -> bool {
         | Operation::BatchDelete { .. }
         | Operation::Remove { .. }
         | Operation::DeleteRange { .. } => true,
-        Operation::Transaction(transaction) => {
-            let mut steps = transaction.steps.iter();
+        Operation::Steps(list) => {
+            let mut steps = list.steps.iter();
             steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
         }
         // Commands that end a transaction are allowed, because readers wait for its locks.

@@ -86,7 +86,7 @@ pub(crate) fn keys_written(operation: &Operation) -> u64 {
         | Operation::Append { .. }
         | Operation::PutIf { .. }
         | Operation::Expire { .. } => 1,
-        Operation::Transaction(transaction) => transaction.steps.len(),
+        Operation::Steps(list) => list.steps.len(),
         Operation::Percolator(command) => command.keys().len(),
     };
     keys as u64

@@ -3,7 +3,7 @@
 //! Both use these functions, so a grant is checked for exactly the keys that the request touches.
 
 use bytes::Bytes;
-use tinykv_command::transaction::Transaction;
+use tinykv_command::steps::StepList;
 use tinykv_command::{Command, CommandError, Operation};
 use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::read::Order;
@@ -36,12 +36,12 @@ pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange
 }
 
 /// Decodes a request's transaction.
-pub(crate) fn steps(command: &Bytes) -> Result<Transaction, Refused> {
+pub(crate) fn steps(command: &Bytes) -> Result<StepList, Refused> {
     match Command::decode(command).map_err(Refused::Malformed)? {
         Command {
-            operation: Operation::Transaction(transaction),
+            operation: Operation::Steps(list),
             ..
-        } => Ok(transaction),
+        } => Ok(list),
         _ => Err(Refused::Malformed(CommandError::Operation(0))),
     }
 }

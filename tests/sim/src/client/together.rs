@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_checker::{Action, Outcome};
-use tinykv_command::transaction::{Change, NextExpiry, Step, Transacted, Transaction, When};
+use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_proto::store::RawWriteRequest;
 
 pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
@@ -27,17 +27,17 @@ pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
             ),
             Action::Increment(delta) => (When::Always, Change::Add { delta: *delta }),
         };
-        let tells_payload = matches!(action, Action::Get | Action::CompareAndSwap { .. });
+        let returns_payload = matches!(action, Action::Get | Action::CompareAndSwap { .. });
         Step {
             key: key.clone().into(),
             when,
             change,
-            tells_payload,
+            returns_payload,
         }
     };
     let (expected, steps) = (Vec::new(), actions.iter().map(step).collect());
     RawWriteRequest {
-        command: Transaction { expected, steps }.encode(),
+        command: StepList { expected, steps }.encode(),
         ..RawWriteRequest::default()
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn outcomes(actions: &[(String, Action)], answer: &Bytes) -> Vec<Outc
     if answer.is_empty() {
         return vec![Outcome::DefinitelyNot; actions.len()];
     }
-    let Ok(Transacted::Done(steps)) = Transacted::decode(answer) else {
+    let Ok(StepsOutcome::Done(steps)) = StepsOutcome::decode(answer) else {
         panic!("{actions:?} are answered by {answer:?}");
     };
     let outcomes = actions.iter().zip(steps).map(|((_, action), step)| {

@@ -165,7 +165,7 @@ impl Model {
                     previous,
                 };
             }
-            Operation::Transaction(_)
+            Operation::Steps(_)
             | Operation::Percolator(_)
             | Operation::Locking(_)
             | Operation::RaiseSafePoint(_)

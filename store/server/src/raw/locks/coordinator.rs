@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
 };
-use tinykv_command::transaction::{Transacted, Transaction};
+use tinykv_command::steps::{StepList, StepsOutcome};
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::apply::take_steps;
 use tinykv_machine::limits::ANSWER_BYTES_MAX;
@@ -37,9 +37,9 @@ struct Coordinator {
 /// Executes a transaction, sends its outcome as soon as it is decided, and then releases the locks.
 pub(crate) async fn run(
     participants: Participants,
-    transaction: Transaction,
+    transaction: StepList,
     now: PlacementTime,
-    tell: oneshot::Sender<Result<Transacted, RegionError>>,
+    tell: oneshot::Sender<Result<StepsOutcome, RegionError>>,
 ) {
     let mut coordinator = Coordinator {
         participants,
@@ -55,9 +55,9 @@ pub(crate) async fn run(
 impl Coordinator {
     async fn decide(
         &mut self,
-        transaction: Transaction,
+        transaction: StepList,
         mut now: PlacementTime,
-    ) -> Result<Transacted, RegionError> {
+    ) -> Result<StepsOutcome, RegionError> {
         let (mut values, mut bytes) = (BTreeMap::new(), 0);
         while !self.claims.is_empty() {
             let claims = self.claims.clone();
@@ -75,7 +75,7 @@ impl Coordinator {
                     (self.owner, now) = (Some(owner), now.max(time));
                     found
                 }
-                Answer::TooLong => return Ok(Transacted::TooLong),
+                Answer::TooLong => return Ok(StepsOutcome::TooLong),
                 _ => return Err(UNANSWERED),
             };
             let mut locks = Vec::with_capacity(found.len());
@@ -91,11 +91,11 @@ impl Coordinator {
             }
             self.locks.push(locks);
             if bytes > ANSWER_BYTES_MAX {
-                return Ok(Transacted::TooLong);
+                return Ok(StepsOutcome::TooLong);
             }
         }
         let (transacted, writes) = take_steps(transaction, values, now);
-        if let Transacted::Done(_) = transacted {
+        if let StepsOutcome::Done(_) = transacted {
             self.commit(&writes).await?;
         }
         Ok(transacted)

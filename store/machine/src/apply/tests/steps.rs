@@ -2,29 +2,29 @@
 
 use std::cmp::Ordering;
 
-use tinykv_command::transaction::{
-    Change, Expected, ExpiryCondition, NextExpiry, Step, StepError, StepOutcome, Transacted,
-    Transaction, When,
+use tinykv_command::steps::{
+    Change, Expected, ExpiryCondition, NextExpiry, Step, StepError, StepList, StepOutcome,
+    StepsOutcome, When,
 };
 
 use super::*;
 
 impl Single {
-    fn transact(&mut self, now: u64, expected: Vec<Expected>, steps: Vec<Step>) -> Transacted {
-        let transaction = Transaction { expected, steps };
+    fn transact(&mut self, now: u64, expected: Vec<Expected>, steps: Vec<Step>) -> StepsOutcome {
+        let list = StepList { expected, steps };
         let reply = self.reply(&Command {
             now: PlacementTime(now),
-            operation: Operation::Transaction(transaction),
+            operation: Operation::Steps(list),
         });
         match reply {
-            Reply::Transacted(transacted) => transacted,
+            Reply::Steps(outcome) => outcome,
             other => panic!("{other:?}"),
         }
     }
 
     fn step(&mut self, now: u64, step: Step) -> Result<StepOutcome, StepError> {
         match self.transact(now, Vec::new(), vec![step]) {
-            Transacted::Done(mut outcomes) => outcomes.remove(0),
+            StepsOutcome::Done(mut outcomes) => outcomes.remove(0),
             other => panic!("{other:?}"),
         }
     }
@@ -43,7 +43,7 @@ fn step(key: &[u8], change: Change) -> Step {
         key: plain(key),
         when: When::Always,
         change,
-        tells_payload: true,
+        returns_payload: true,
     }
 }
 
@@ -72,7 +72,7 @@ fn later_steps_see_earlier_ones_and_errors_stand_alone() {
         step(b"k", Change::Add { delta: 1 }),
         step(b"k", Change::Read),
     ];
-    let Transacted::Done(outcomes) = single.transact(0, Vec::new(), steps) else {
+    let StepsOutcome::Done(outcomes) = single.transact(0, Vec::new(), steps) else {
         panic!("nothing was expected");
     };
     let numbers: Vec<_> = outcomes
@@ -104,19 +104,22 @@ fn nothing_is_done_if_a_key_is_another() {
     let change = || vec![put(b"l", "new", NextExpiry::Never)];
     for unmet in [expected("w", 15), expected("v", 16), absent(b"k")] {
         let unmet = vec![absent(b"l"), unmet];
-        assert_eq!(single.transact(11, unmet, change()), Transacted::Unexpected);
+        assert_eq!(
+            single.transact(11, unmet, change()),
+            StepsOutcome::Unexpected
+        );
         assert_eq!(single.look(b"l"), None);
     }
     let met = vec![expected("v", 15), absent(b"l")];
     assert!(matches!(
         single.transact(11, met, change()),
-        Transacted::Done(_)
+        StepsOutcome::Done(_)
     ));
     // An expired value counts as absent.
     let change = vec![step(b"l", Change::Remove)];
     assert!(matches!(
         single.transact(15, vec![absent(b"k")], change),
-        Transacted::Done(_)
+        StepsOutcome::Done(_)
     ));
     assert_eq!(single.look(b"l"), None);
 }
@@ -245,7 +248,7 @@ fn what_takes_too_much_is_not_done_at_all() {
     );
     let mut steps = vec![first];
     steps.extend(vec![step(b"k", Change::Read); 8]);
-    assert_eq!(single.transact(0, Vec::new(), steps), Transacted::TooLong);
+    assert_eq!(single.transact(0, Vec::new(), steps), StepsOutcome::TooLong);
     assert_eq!(single.look(b"k"), None);
 }
 
@@ -305,11 +308,11 @@ fn any_step() -> impl Strategy<Value = Step> {
         Just(When::IfIs(Bytes::from_static(b"7"))),
     ];
     let step = (0..KEYS.len(), when, any_change(), any::<bool>());
-    step.prop_map(|(key, when, change, tells_payload)| Step {
+    step.prop_map(|(key, when, change, returns_payload)| Step {
         key: plain(KEYS[key]),
         when,
         change,
-        tells_payload,
+        returns_payload,
     })
 }
 
@@ -322,7 +325,7 @@ proptest! {
     fn steps_taken_together_do_what_they_do_one_by_one(steps in vec(any_step(), 1..12)) {
         let (mut together, mut apart) = (Single::open(), Single::open());
         let one_by_one = steps.iter().map(|step| apart.step(10, step.clone())).collect();
-        prop_assert_eq!(together.transact(10, Vec::new(), steps), Transacted::Done(one_by_one));
+        prop_assert_eq!(together.transact(10, Vec::new(), steps), StepsOutcome::Done(one_by_one));
         for key in KEYS {
             prop_assert_eq!(together.look(key), apart.look(key));
         }

@@ -1,4 +1,4 @@
-//! Transactions on raw keys. Intended for stores, which know the encoding of the steps.
+//! Steps on raw keys. Intended for stores, which know the encoding of the steps.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::routing::Point;
 
-/// The error of a transaction that was not executed, or whose outcome is unknown.
+/// The error of a step list that was not executed, or whose outcome is unknown.
 #[derive(Clone, Debug, ThisError)]
-pub enum TransactError {
+pub enum StepsError {
     /// The call failed.
     #[error("{0}")]
     Call(#[from] Error),
@@ -23,20 +23,20 @@ pub enum TransactError {
     Apart([Bytes; 2]),
 }
 
-/// A transaction in the form in which stores forward it.
+/// A step list in the form in which stores forward it.
 #[derive(Clone, Debug)]
-pub struct EncodedTransaction {
-    /// The keys that the transaction reads and writes; at least one.
+pub struct EncodedSteps {
+    /// The keys that the step list reads and writes; at least one.
     pub keys: BTreeSet<Bytes>,
     /// Whether the keys include their keyspace prefixes.
     pub has_keyspaces: bool,
-    /// Whether the transaction writes or only reads.
+    /// Whether the step list writes or only reads.
     pub access: Access,
     /// The encoded steps.
     pub command: Bytes,
 }
 
-impl EncodedTransaction {
+impl EncodedSteps {
     /// Returns the routing key of a key.
     fn place(&self, key: &Bytes) -> Bytes {
         match self.has_keyspaces {
@@ -49,10 +49,7 @@ impl EncodedTransaction {
 impl RawClient {
     /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
     /// version is 4 or higher.
-    pub async fn transact_anywhere(
-        &self,
-        transaction: EncodedTransaction,
-    ) -> Result<Bytes, TransactError> {
+    pub async fn transact_anywhere(&self, transaction: EncodedSteps) -> Result<Bytes, StepsError> {
         let ends = transaction.keys.first().zip(transaction.keys.last());
         let Some((first, last)) =
             ends.filter(|(first, last)| first != last && !transaction.has_keyspaces)
@@ -64,7 +61,7 @@ impl RawClient {
         // Try the single-region call first: older stores support no other.
         if route.bounds().contains(last) {
             match self.transact(transaction.clone()).await {
-                Err(TransactError::Apart(_)) => {}
+                Err(StepsError::Apart(_)) => {}
                 ended => return ended,
             }
         }
@@ -79,14 +76,14 @@ impl RawClient {
             .call_as(transaction.access, point, deadline, request)
             .await?;
         match response.outcome.is_empty() {
-            true => Err(TransactError::Apart([first.clone(), last.clone()])),
+            true => Err(StepsError::Apart([first.clone(), last.clone()])),
             false => Ok(response.outcome),
         }
     }
 
-    /// Sends a transaction to the leader of the region that contains all its keys, and returns the
+    /// Sends a step list to the leader of the region that contains all its keys, and returns the
     /// encoded outcome.
-    pub async fn transact(&self, transaction: EncodedTransaction) -> Result<Bytes, TransactError> {
+    pub async fn transact(&self, transaction: EncodedSteps) -> Result<Bytes, StepsError> {
         let Some(first) = transaction.keys.first() else {
             return Err(Error::bad_request("a transaction names at least one key").into());
         };
@@ -119,7 +116,7 @@ impl RawClient {
                     self.driver.forget(region);
                     is_fresh = true;
                 }
-                Some((_, other)) => return Err(TransactError::Apart([first.clone(), other])),
+                Some((_, other)) => return Err(StepsError::Apart([first.clone(), other])),
             }
         }
     }

@@ -1,12 +1,12 @@
-//! Applies single-region transactions. The steps execute on an in-memory copy of the keys, which is
+//! Applies step lists. The steps execute on an in-memory copy of the keys, which is
 //! written after the last step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use tinykv_command::Reply;
-use tinykv_command::transaction::{
-    Change, NextExpiry, Step, StepError, StepOutcome, Transacted, Transaction, When,
+use tinykv_command::steps::{
+    Change, NextExpiry, Step, StepError, StepList, StepOutcome, StepsOutcome, When,
 };
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
@@ -18,11 +18,11 @@ use super::{advance, reached};
 use crate::limits::ANSWER_BYTES_MAX;
 
 pub(super) fn transact(
-    transaction: Transaction,
+    list: StepList,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
-    let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
+    let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
     let keys: Vec<Bytes> = keys.into_iter().collect();
     let stored = context.multi_get(&keys)?;
     let reached = reached(context);
@@ -40,52 +40,52 @@ pub(super) fn transact(
         }
     }
     let any_expires = values.values().any(|value| value.expires_at.is_some());
-    let time = match any_expires || transaction.steps.iter().any(needs_time) {
+    let time = match any_expires || list.steps.iter().any(needs_time) {
         true => advance(now, context),
         false => reached,
     };
     values.retain(|_, value| !value.expired_at(time));
-    let (transacted, writes) = take_steps(transaction, values, time);
+    let (outcome, writes) = take_steps(list, values, time);
     for (key, stored) in writes {
         match stored {
             Some(stored) => context.put(key, stored),
             None => context.delete(key),
         }
     }
-    Ok(Reply::Transacted(transacted))
+    Ok(Reply::Steps(outcome))
 }
 
-/// Executes a transaction on the given values. Returns its outcome and the new stored form of each
+/// Executes a step list on the given values. Returns its outcome and the new stored form of each
 /// changed key.
 pub fn take_steps(
-    transaction: Transaction,
+    list: StepList,
     values: BTreeMap<Bytes, StoredValue>,
     time: PlacementTime,
-) -> (Transacted, BTreeMap<Bytes, Option<Bytes>>) {
-    let mut expected = transaction.expected.iter();
+) -> (StepsOutcome, BTreeMap<Bytes, Option<Bytes>>) {
+    let mut expected = list.expected.iter();
     if !expected.all(|it| values.get(&it.key) == it.value.as_ref()) {
-        return (Transacted::Unexpected, BTreeMap::new());
+        return (StepsOutcome::Unexpected, BTreeMap::new());
     }
-    let mut picture = Picture {
+    let mut picture = WorkingSet {
         values,
         changed: BTreeSet::new(),
         time,
         bytes: 0,
     };
-    let mut outcomes = Vec::with_capacity(transaction.steps.len());
-    for step in transaction.steps {
+    let mut outcomes = Vec::with_capacity(list.steps.len());
+    for step in list.steps {
         outcomes.push(picture.take(step));
         // This limit is part of the format, like the maximum value size: all replicas must enforce
         // the same one.
         if picture.bytes > ANSWER_BYTES_MAX {
-            return (Transacted::TooLong, BTreeMap::new());
+            return (StepsOutcome::TooLong, BTreeMap::new());
         }
     }
     let writes = picture.changed.into_iter().map(|key| {
         let stored = picture.values.get(&key).map(StoredValue::encode);
         (key, stored)
     });
-    (Transacted::Done(outcomes), writes.collect())
+    (StepsOutcome::Done(outcomes), writes.collect())
 }
 
 fn needs_time(step: &Step) -> bool {
@@ -96,8 +96,8 @@ fn needs_time(step: &Step) -> bool {
     }
 }
 
-/// The working copy of a transaction's keys, with the effects of the steps so far.
-struct Picture {
+/// The working copy of a step list's keys, with the effects of the steps so far.
+struct WorkingSet {
     /// The keys that have a value.
     values: BTreeMap<Bytes, StoredValue>,
     /// The keys that must be written.
@@ -108,7 +108,7 @@ struct Picture {
     bytes: usize,
 }
 
-impl Picture {
+impl WorkingSet {
     fn take(&mut self, step: Step) -> Result<StepOutcome, StepError> {
         let previous = self.values.get(&step.key).cloned();
         let done = match &step.when {
@@ -127,7 +127,7 @@ impl Picture {
             self.change(step.key, step.change, previous, &mut outcome)?;
         }
         if let Some(previous) = &mut outcome.previous {
-            match step.tells_payload {
+            match step.returns_payload {
                 true => self.bytes += previous.payload.len(),
                 false => previous.payload = Bytes::new(),
             }

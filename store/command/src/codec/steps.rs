@@ -1,11 +1,11 @@
-//! The encoding of single-region transactions and their outcomes.
+//! The encoding of step lists and their outcomes.
 //!
 //! ```text
-//! transaction = count:u32 expected* count:u32 step*
+//! steps       = count:u32 expected* count:u32 step*
 //! expected    = bytes optional                     (the optional: a stored form)
-//! step        = key:bytes when:u8 is:bytes tells:u8 change:u8 expiry:u8 time:u64
+//! step        = key:bytes when:u8 is:bytes returns:u8 change:u8 expiry:u8 time:u64
 //!               only:u8 compares:u8 number:i64 data:bytes
-//! transacted  = 0 count:u32 outcome* | 1 | 2
+//! outcomes    = 0 count:u32 outcome* | 1 | 2
 //! outcome     = 0 done:u8 optional number:i64 text:bytes | error:u8
 //! ```
 //!
@@ -17,9 +17,9 @@ use std::cmp::Ordering;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{CommandError, Input, bytes_len, put_bytes, put_len, put_optional};
-use crate::transaction::{
-    Change, Expected, ExpiryCondition, NextExpiry, Step, StepError, StepOutcome, Transacted,
-    Transaction, When,
+use crate::steps::{
+    Change, Expected, ExpiryCondition, NextExpiry, Step, StepError, StepList, StepOutcome,
+    StepsOutcome, When,
 };
 use crate::value::{PlacementTime, StoredValue};
 
@@ -36,8 +36,8 @@ struct Flat {
     data: Bytes,
 }
 
-pub(super) fn len(transaction: &Transaction) -> usize {
-    let expected = transaction.expected.iter().map(|expected| {
+pub(super) fn len(list: &StepList) -> usize {
+    let expected = list.expected.iter().map(|expected| {
         let header = |value: &StoredValue| match value.expires_at {
             None => 1,
             Some(_) => 9,
@@ -47,7 +47,7 @@ pub(super) fn len(transaction: &Transaction) -> usize {
             + 1
             + value.map_or(0, |value| 4 + header(value) + value.payload.len())
     });
-    let steps = transaction.steps.iter().map(|step| {
+    let steps = list.steps.iter().map(|step| {
         let is = match &step.when {
             When::IfIs(payload) => payload.len(),
             _ => 0,
@@ -68,17 +68,17 @@ fn data_len(change: &Change) -> usize {
     }
 }
 
-pub(super) fn put(out: &mut BytesMut, transaction: &Transaction) {
-    put_len(out, transaction.expected.len());
-    for expected in &transaction.expected {
+pub(super) fn put(out: &mut BytesMut, list: &StepList) {
+    put_len(out, list.expected.len());
+    for expected in &list.expected {
         put_bytes(out, &expected.key);
         put_optional(
             out,
             expected.value.as_ref().map(StoredValue::encode).as_ref(),
         );
     }
-    put_len(out, transaction.steps.len());
-    for step in &transaction.steps {
+    put_len(out, list.steps.len());
+    for step in &list.steps {
         put_step(out, step);
     }
 }
@@ -93,7 +93,7 @@ fn put_step(out: &mut BytesMut, step: &Step) {
     };
     out.put_u8(when);
     put_bytes(out, &is);
-    out.put_u8(step.tells_payload.into());
+    out.put_u8(step.returns_payload.into());
     let flat = flat(&step.change);
     out.put_u8(flat.change);
     out.put_u8(flat.expiry.0);
@@ -183,8 +183,8 @@ fn number_of_condition(only: ExpiryCondition) -> (u8, u8) {
     (exists, compares)
 }
 
-pub(super) fn get(input: &mut Input) -> Result<Transaction, CommandError> {
-    Ok(Transaction {
+pub(super) fn get(input: &mut Input) -> Result<StepList, CommandError> {
+    Ok(StepList {
         expected: input.list(expected)?,
         steps: input.list(step)?,
     })
@@ -212,7 +212,7 @@ fn step(input: &mut Input) -> Result<Step, CommandError> {
         2 if is.is_empty() => When::IfPresent,
         other => return Err(CommandError::Condition(other)),
     };
-    let tells_payload = input.tag()?;
+    let returns_payload = input.tag()?;
     let told = Flat {
         change: input.u8()?,
         expiry: (input.u8()?, input.u64()?),
@@ -233,7 +233,7 @@ fn step(input: &mut Input) -> Result<Step, CommandError> {
         key,
         when,
         change,
-        tells_payload,
+        returns_payload,
     })
 }
 
@@ -304,31 +304,31 @@ const ERRORS: [StepError; 6] = [
     StepError::NotFound,
 ];
 
-impl Transacted {
+impl StepsOutcome {
     /// Encodes the outcome for sending to another store.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
-            Transacted::Done(outcomes) => {
+            StepsOutcome::Done(outcomes) => {
                 out.put_u8(0);
                 put_len(&mut out, outcomes.len());
                 outcomes
                     .iter()
                     .for_each(|outcome| put_outcome(&mut out, outcome));
             }
-            Transacted::Unexpected => out.put_u8(1),
-            Transacted::TooLong => out.put_u8(2),
+            StepsOutcome::Unexpected => out.put_u8(1),
+            StepsOutcome::TooLong => out.put_u8(2),
         }
         out.freeze()
     }
 
-    /// Decodes the output of [`Transacted::encode`].
-    pub fn decode(input: &Bytes) -> Result<Transacted, CommandError> {
+    /// Decodes the output of [`StepsOutcome::encode`].
+    pub fn decode(input: &Bytes) -> Result<StepsOutcome, CommandError> {
         let mut input = Input(input.clone());
         match input.u8()? {
-            0 => input.list(outcome).map(Transacted::Done),
-            1 => Ok(Transacted::Unexpected),
-            2 => Ok(Transacted::TooLong),
+            0 => input.list(outcome).map(StepsOutcome::Done),
+            1 => Ok(StepsOutcome::Unexpected),
+            2 => Ok(StepsOutcome::TooLong),
             other => Err(CommandError::Tag(other)),
         }
     }

@@ -1,4 +1,4 @@
-//! Single-region transactions: several steps that are evaluated together at apply time.
+//! Steps: operations on the raw keys of one region that are evaluated together at apply time.
 //!
 //! The steps execute in order, and each sees the effects of the earlier ones. They take effect
 //! atomically, or not at all if a key does not have its expected value. A step that cannot be
@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Operation;
+use crate::Operation;
 use crate::locking::Claim;
 use crate::value::{PlacementTime, StoredValue};
 
 /// A list of steps and their preconditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Transaction {
+pub struct StepList {
     /// The values that keys must have for any step to execute.
     pub expected: Vec<Expected>,
     /// The steps, in execution order.
@@ -41,7 +41,7 @@ pub struct Step {
     /// The change to make.
     pub change: Change,
     /// Whether the outcome includes the payload from before the step.
-    pub tells_payload: bool,
+    pub returns_payload: bool,
 }
 
 /// The condition under which a step makes its change.
@@ -156,11 +156,11 @@ pub struct StepOutcome {
 /// The reason a step cannot be applied to the stored value. The step changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepError {
-    /// See [`super::Conflict::NotAnInteger`].
+    /// See [`crate::Conflict::NotAnInteger`].
     NotAnInteger,
-    /// See [`super::Conflict::Overflow`].
+    /// See [`crate::Conflict::Overflow`].
     Overflow,
-    /// See [`super::Conflict::TooLong`].
+    /// See [`crate::Conflict::TooLong`].
     TooLong,
     /// The value is not a decimal number.
     NotADecimal,
@@ -170,9 +170,9 @@ pub enum StepError {
     NotFound,
 }
 
-/// The outcome of a transaction.
+/// The outcome of a step list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Transacted {
+pub enum StepsOutcome {
     /// All steps were executed. Holds one outcome per step.
     Done(Vec<Result<StepOutcome, StepError>>),
     /// A key did not have its expected value. No step was executed.
@@ -181,21 +181,21 @@ pub enum Transacted {
     TooLong,
 }
 
-impl Transaction {
-    /// Creates a transaction with a single step.
-    pub fn one(step: Step) -> Transaction {
-        Transaction {
+impl StepList {
+    /// Creates a step list with a single step.
+    pub fn one(step: Step) -> StepList {
+        StepList {
             expected: Vec::new(),
             steps: vec![step],
         }
     }
 
-    /// Encodes the transaction as a command with user keys, for sending to another store.
+    /// Encodes the step list as a command with user keys, for sending to another store.
     pub fn encode(self) -> Bytes {
-        Operation::Transaction(self).encode()
+        Operation::Steps(self).encode()
     }
 
-    /// Returns all keys that the transaction reads or writes, possibly with duplicates.
+    /// Returns all keys that the step list reads or writes, possibly with duplicates.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let expected = self.expected.iter().map(|expected| &expected.key);
         expected.chain(self.steps.iter().flat_map(Step::keys))
@@ -205,7 +205,7 @@ impl Transaction {
     pub fn claims(&self) -> Vec<Claim> {
         let mut claims: BTreeMap<&Bytes, bool> = self.keys().map(|key| (key, false)).collect();
         let reading = self.steps.iter().filter(|step| {
-            step.tells_payload
+            step.returns_payload
                 || matches!(step.when, When::IfIs(_))
                 || !matches!(
                     step.change,
@@ -222,7 +222,7 @@ impl Transaction {
     }
 
     /// Transforms every key with `form`.
-    pub fn map_keys(mut self, form: impl Fn(&[u8]) -> Bytes) -> Transaction {
+    pub fn map_keys(mut self, form: impl Fn(&[u8]) -> Bytes) -> StepList {
         for expected in &mut self.expected {
             expected.key = form(&expected.key);
         }
@@ -235,7 +235,7 @@ impl Transaction {
         self
     }
 
-    /// Returns whether the transaction is read-only.
+    /// Returns whether the step list is read-only.
     pub fn only_reads(&self) -> bool {
         let mut steps = self.steps.iter();
         steps.all(|step| step.change == Change::Read)
@@ -288,7 +288,7 @@ mod tests {
                     replaces: false,
                     moves,
                 },
-                tells_payload: false,
+                returns_payload: false,
             };
             assert!(step.written_keys().eq(written));
         }
