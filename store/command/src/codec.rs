@@ -43,6 +43,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tinykv_transaction::Timestamp;
 
 use super::{Command, Condition, NewExpiry, Operation, Swap, Write};
+use crate::Shorthand;
 use crate::value::PlacementTime;
 
 /// The format this build writes, and the only one it reads.
@@ -128,30 +129,30 @@ impl Command {
                 put_optional(out, expected.as_ref());
                 put_swap(out, swap);
             }
-            Operation::Increment { key, delta } => {
+            Operation::Shorthand(Shorthand::Increment { key, delta }) => {
                 out.put_u8(INCREMENT);
                 out.put_i64_le(*delta);
                 put_bytes(out, key);
             }
-            Operation::Append { key, suffix } => {
+            Operation::Shorthand(Shorthand::Append { key, suffix }) => {
                 out.put_u8(APPEND);
                 put_bytes(out, key);
                 put_bytes(out, suffix);
             }
-            Operation::PutIf {
+            Operation::Shorthand(Shorthand::PutIf {
                 key,
                 stored,
                 condition,
                 expiry,
-            } => {
+            }) => {
                 out.put_u8(PUT_IF);
                 put_condition(out, *condition);
                 put_expiry(out, *expiry);
                 put_bytes(out, key);
                 put_bytes(out, stored);
             }
-            Operation::Remove { keys } => put_tagged_list(out, REMOVE, keys),
-            Operation::Expire { key, ttl_ms } => {
+            Operation::Shorthand(Shorthand::Remove { keys }) => put_tagged_list(out, REMOVE, keys),
+            Operation::Shorthand(Shorthand::Expire { key, ttl_ms }) => {
                 out.put_u8(EXPIRE);
                 out.put_u64_le(*ttl_ms);
                 put_bytes(out, key);
@@ -194,7 +195,8 @@ impl Command {
                 Operation::Put(write) => write_len(write),
                 Operation::Delete { key } => bytes_len(key),
                 Operation::BatchPut(writes) => 4 + writes.iter().map(write_len).sum::<usize>(),
-                Operation::BatchDelete { keys } | Operation::Remove { keys } => {
+                Operation::BatchDelete { keys }
+                | Operation::Shorthand(Shorthand::Remove { keys }) => {
                     4 + keys.iter().map(bytes_len).sum::<usize>()
                 }
                 Operation::DeleteRange { start, end } | Operation::Destroy { start, end } => {
@@ -211,16 +213,17 @@ impl Command {
                     };
                     bytes_len(key) + 1 + expected.as_ref().map_or(0, bytes_len) + swap_len
                 }
-                Operation::Increment { key, .. } | Operation::Expire { key, .. } => {
-                    8 + bytes_len(key)
+                Operation::Shorthand(Shorthand::Increment { key, .. })
+                | Operation::Shorthand(Shorthand::Expire { key, .. }) => 8 + bytes_len(key),
+                Operation::Shorthand(Shorthand::Append { key, suffix }) => {
+                    bytes_len(key) + bytes_len(suffix)
                 }
-                Operation::Append { key, suffix } => bytes_len(key) + bytes_len(suffix),
-                Operation::PutIf {
+                Operation::Shorthand(Shorthand::PutIf {
                     key,
                     stored,
                     expiry,
                     ..
-                } => {
+                }) => {
                     let expiry_len = match expiry {
                         NewExpiry::After { .. } => 1 + 8,
                         NewExpiry::Kept => 1,
@@ -265,27 +268,27 @@ impl Command {
                 expected: input.optional()?,
                 swap: input.swap()?,
             },
-            INCREMENT => Operation::Increment {
+            INCREMENT => Operation::Shorthand(Shorthand::Increment {
                 delta: input.i64()?,
                 key: input.bytes()?,
-            },
-            APPEND => Operation::Append {
+            }),
+            APPEND => Operation::Shorthand(Shorthand::Append {
                 key: input.bytes()?,
                 suffix: input.bytes()?,
-            },
-            PUT_IF => Operation::PutIf {
+            }),
+            PUT_IF => Operation::Shorthand(Shorthand::PutIf {
                 condition: input.condition()?,
                 expiry: input.expiry()?,
                 key: input.bytes()?,
                 stored: input.bytes()?,
-            },
-            REMOVE => Operation::Remove {
+            }),
+            REMOVE => Operation::Shorthand(Shorthand::Remove {
                 keys: input.list(Input::bytes)?,
-            },
-            EXPIRE => Operation::Expire {
+            }),
+            EXPIRE => Operation::Shorthand(Shorthand::Expire {
                 ttl_ms: input.u64()?,
                 key: input.bytes()?,
-            },
+            }),
             STEPS => Operation::Steps(steps::get(&mut input)?),
             LOCKING => Operation::Locking(locking::get(&mut input)?),
             RAISE_SAFE_POINT => Operation::RaiseSafePoint(Timestamp(input.u64()?)),

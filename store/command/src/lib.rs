@@ -16,6 +16,7 @@ pub mod value;
 
 mod codec;
 pub mod locking;
+mod shorthand;
 
 use bytes::{Bytes, BytesMut};
 use tinykv_transaction::Timestamp;
@@ -28,6 +29,7 @@ use steps::{StepList, StepsOutcome};
 pub use tinykv_transaction::Command as Percolator;
 
 pub use codec::CommandError;
+pub use shorthand::{Condition, NewExpiry, Shorthand};
 
 /// One command of a region's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,44 +78,8 @@ pub enum Operation {
         /// The change to make if the comparison succeeds.
         swap: Swap,
     },
-    /// Adds to the decimal integer stored under a key and keeps its expiry. A missing value counts
-    /// as 0.
-    Increment {
-        /// The key.
-        key: Bytes,
-        /// The amount to add.
-        delta: i64,
-    },
-    /// Appends bytes to a value and keeps its expiry. A missing value counts as empty.
-    Append {
-        /// The key.
-        key: Bytes,
-        /// The bytes to append.
-        suffix: Bytes,
-    },
-    /// Stores a value if the condition holds.
-    PutIf {
-        /// The key.
-        key: Bytes,
-        /// The stored form without expiry, as in [`Write`].
-        stored: Bytes,
-        /// The condition for storing the value.
-        condition: Condition,
-        /// The expiry of the new value.
-        expiry: NewExpiry,
-    },
-    /// Removes keys and returns the number that existed. Duplicate keys count once.
-    Remove {
-        /// The keys.
-        keys: Vec<Bytes>,
-    },
-    /// Sets or removes the expiry of an existing key.
-    Expire {
-        /// The key.
-        key: Bytes,
-        /// Time to live in milliseconds, as in [`Write`].
-        ttl_ms: u64,
-    },
+    /// Executes steps that have a short encoding of their own.
+    Shorthand(Shorthand),
     /// Executes several steps atomically. Requires cluster version [`Operation::STEPS_FROM`].
     Steps(StepList),
     /// Executes one command of an MVCC transaction. Its keys are user keys.
@@ -174,13 +140,10 @@ impl Operation {
         match self {
             Operation::Put(Write { key, .. })
             | Operation::Delete { key }
-            | Operation::CompareAndSwap { key, .. }
-            | Operation::Increment { key, .. }
-            | Operation::Append { key, .. }
-            | Operation::PutIf { key, .. }
-            | Operation::Expire { key, .. } => vec![key],
+            | Operation::CompareAndSwap { key, .. } => vec![key],
             Operation::BatchPut(writes) => writes.iter().map(|write| &write.key).collect(),
-            Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.iter().collect(),
+            Operation::BatchDelete { keys } => keys.iter().collect(),
+            Operation::Shorthand(update) => update.keys().iter().collect(),
             Operation::Steps(list) => list.keys().collect(),
             Operation::AdvanceTime
             | Operation::DeleteRange { .. }
@@ -198,7 +161,8 @@ impl Operation {
     pub fn is_nothing(&self) -> bool {
         match self {
             Operation::BatchPut(writes) => writes.is_empty(),
-            Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.is_empty(),
+            Operation::BatchDelete { keys } => keys.is_empty(),
+            Operation::Shorthand(update) => update.keys().is_empty(),
             Operation::DeleteRange { start, end } => start == end,
             _ => false,
         }
@@ -230,29 +194,6 @@ pub enum Swap {
     },
     /// Removes the key.
     Delete,
-}
-
-/// The condition under which a conditional put takes effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// Unconditionally.
-    Always,
-    /// Only if the key has no value.
-    IfAbsent,
-    /// Only if the key has a value.
-    IfPresent,
-}
-
-/// The expiry of a value that replaces another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewExpiry {
-    /// The value gets its own time to live.
-    After {
-        /// Time to live in milliseconds, as in [`Write`].
-        ttl_ms: u64,
-    },
-    /// The value inherits the expiry of the value it replaces, or has none if the key was absent.
-    Kept,
 }
 
 /// The reason an update cannot be applied to the stored value. Nothing was changed.

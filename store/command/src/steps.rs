@@ -242,6 +242,18 @@ impl StepList {
     }
 }
 
+impl Change {
+    /// Returns whether the change may give a key a new expiry, which depends on the region's time.
+    pub fn sets_expiry(&self) -> bool {
+        match self {
+            Change::Put { expiry, .. } | Change::Expire { expiry, .. } => {
+                !matches!(expiry, NextExpiry::Never | NextExpiry::Kept)
+            }
+            _ => false,
+        }
+    }
+}
+
 impl ExpiryCondition {
     /// Returns whether the expiry `present` may be replaced by `next`.
     pub fn allows(self, present: Option<PlacementTime>, next: Option<PlacementTime>) -> bool {

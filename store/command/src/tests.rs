@@ -48,18 +48,21 @@ fn expiry() -> impl Strategy<Value = NewExpiry> {
 
 fn update() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        (bytes(), any::<i64>()).prop_map(|(key, delta)| Operation::Increment { key, delta }),
-        (bytes(), bytes()).prop_map(|(key, suffix)| Operation::Append { key, suffix }),
+        (bytes(), any::<i64>())
+            .prop_map(|(key, delta)| Operation::Shorthand(Shorthand::Increment { key, delta })),
+        (bytes(), bytes())
+            .prop_map(|(key, suffix)| Operation::Shorthand(Shorthand::Append { key, suffix })),
         (bytes(), bytes(), condition(), expiry()).prop_map(|(key, stored, condition, expiry)| {
-            Operation::PutIf {
+            Operation::Shorthand(Shorthand::PutIf {
                 key,
                 stored,
                 condition,
                 expiry,
-            }
+            })
         }),
-        vec(bytes(), 0..5).prop_map(|keys| Operation::Remove { keys }),
-        (bytes(), any::<u64>()).prop_map(|(key, ttl_ms)| Operation::Expire { key, ttl_ms }),
+        vec(bytes(), 0..5).prop_map(|keys| Operation::Shorthand(Shorthand::Remove { keys })),
+        (bytes(), any::<u64>())
+            .prop_map(|(key, ttl_ms)| Operation::Shorthand(Shorthand::Expire { key, ttl_ms })),
     ]
 }
 

@@ -8,16 +8,18 @@
 
 mod decimal;
 mod ingest;
+mod integer;
 mod locking;
 mod percolator;
+mod shorthand;
 mod state;
 mod steps;
-mod update;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_command::Shorthand;
 use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_command::{Command, Operation, Reply, Swap, Write};
 use tinykv_mutants::{Mutant, planted};
@@ -84,13 +86,11 @@ impl StateMachine for StoreMachine {
                 Swap::Delete => inside(key),
             },
             Operation::BatchPut(writes) => writes.iter().try_for_each(fine),
-            Operation::BatchDelete { keys } | Operation::Remove { keys } => {
-                keys.iter().try_for_each(inside)
+            Operation::BatchDelete { keys } => keys.iter().try_for_each(inside),
+            Operation::Shorthand(Shorthand::PutIf { key, stored, .. }) => {
+                inside(key).and_then(|()| plain(stored))
             }
-            Operation::Increment { key, .. }
-            | Operation::Append { key, .. }
-            | Operation::Expire { key, .. } => inside(key),
-            Operation::PutIf { key, stored, .. } => inside(key).and_then(|()| plain(stored)),
+            Operation::Shorthand(update) => update.keys().iter().try_for_each(inside),
             Operation::Steps(list) => list.keys().try_for_each(inside),
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
@@ -112,12 +112,8 @@ impl StateMachine for StoreMachine {
 
     fn wanted(command: &Command) -> Vec<Bytes> {
         match &command.operation {
-            Operation::CompareAndSwap { key, .. }
-            | Operation::Increment { key, .. }
-            | Operation::Append { key, .. }
-            | Operation::PutIf { key, .. }
-            | Operation::Expire { key, .. } => vec![key.clone()],
-            Operation::Remove { keys } => keys.clone(),
+            Operation::CompareAndSwap { key, .. } => vec![key.clone()],
+            Operation::Shorthand(update) => update.keys().to_vec(),
             Operation::Steps(list) => {
                 let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
                 keys.into_iter().collect()
@@ -211,32 +207,9 @@ impl StateMachine for StoreMachine {
                 expected,
                 swap,
             } => return compare_and_swap(key, expected, swap, now, context),
-            Operation::Increment { key, delta } => {
-                return update::increment(key, delta, now, context);
-            }
-            Operation::Append { key, suffix } => {
-                return update::append(key, &suffix, now, context);
-            }
-            Operation::PutIf {
-                key,
-                stored,
-                condition,
-                expiry,
-            } => {
-                let put = update::Put {
-                    key,
-                    stored,
-                    condition,
-                    expiry,
-                };
-                return update::put_if(put, now, context);
-            }
-            Operation::Remove { keys } => return update::remove(keys, now, context),
-            Operation::Expire { key, ttl_ms } => {
-                return update::expire(key, ttl_ms, now, context);
-            }
+            Operation::Shorthand(update) => return shorthand::apply(&update, now, context),
             Operation::Steps(list) => {
-                return steps::transact(list, now, context);
+                return steps::apply(list, now, context);
             }
             Operation::Percolator(command) => return percolator::carry_out(&command, context),
             Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),

@@ -13,11 +13,11 @@ use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
 use super::decimal::{self, DecimalError};
-use super::update::integer;
+use super::integer::integer;
 use super::{advance, reached};
 use crate::limits::ANSWER_BYTES_MAX;
 
-pub(super) fn transact(
+pub(super) fn apply(
     list: StepList,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
@@ -89,11 +89,7 @@ pub fn take_steps(
 }
 
 fn needs_time(step: &Step) -> bool {
-    match &step.change {
-        Change::Put { expiry, .. } => !matches!(expiry, NextExpiry::Never | NextExpiry::Kept),
-        Change::Expire { .. } => true,
-        _ => false,
-    }
+    step.change.sets_expiry() || matches!(step.change, Change::Expire { .. })
 }
 
 /// The working copy of a step list's keys, with the effects of the steps so far.

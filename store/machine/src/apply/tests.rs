@@ -4,6 +4,7 @@ mod ingest;
 mod locking;
 mod model;
 mod percolator;
+mod released;
 mod steps;
 mod updates;
 
@@ -24,13 +25,14 @@ use tinykv_replica::{
 use super::*;
 use crate::space::Space;
 use model::Model;
+use released::Tested;
 
 const GROUP: GroupId = GroupId(7);
 const TICK: Duration = Duration::from_millis(50);
 
 /// One region with one peer: a shard, and the disk and engine it would have.
 struct Single {
-    shard: Shard<StoreMachine>,
+    shard: Shard<Tested>,
     engine: Engine,
     now: Duration,
     next_waiter: u64,
@@ -44,6 +46,8 @@ struct Single {
 struct Engine {
     data: BTreeMap<Bytes, Bytes>,
     cold: BTreeSet<Bytes>,
+    /// The deletes and short puts that were applied, in order.
+    log: Vec<String>,
 }
 
 impl Reader for Engine {
@@ -66,6 +70,11 @@ impl Reader for Engine {
 
 impl Engine {
     fn apply(&mut self, operation: &EngineOperation) {
+        if matches!(operation, EngineOperation::Put { value, .. } if value.len() < 1 << 10)
+            || matches!(operation, EngineOperation::Delete { .. })
+        {
+            self.log.push(format!("{operation:?}"));
+        }
         match operation {
             EngineOperation::Put { key, value } => {
                 self.data.insert(key.clone(), value.clone());
@@ -84,6 +93,10 @@ impl Engine {
 impl Single {
     /// A region over the plain keys from `b` to `y`, led and open.
     fn open() -> Single {
+        Single::open_with(Tested::Current)
+    }
+
+    fn open_with(machine: Tested) -> Single {
         let peer = Peer::voter(PeerId(1), StoreId(1));
         let region = Region {
             id: GROUP,
@@ -94,7 +107,7 @@ impl Single {
         };
         let config = ShardConfig::new(StoreId(1), 1);
         let mut single = Single {
-            shard: Shard::new(config, Box::new(|_| StoreMachine)),
+            shard: Shard::new(config, Box::new(move |_| machine)),
             engine: Engine::default(),
             now: Duration::ZERO,
             next_waiter: 0,
@@ -278,16 +291,16 @@ fn update() -> impl Strategy<Value = Operation> {
     ];
     let put = (key(), payload(), condition, expiry);
     prop_oneof![
-        3 => (key(), delta).prop_map(|(key, delta)| Operation::Increment { key, delta }),
-        2 => (key(), payload()).prop_map(|(key, suffix)| Operation::Append { key, suffix }),
-        3 => put.prop_map(|(key, payload, condition, expiry)| Operation::PutIf {
+        3 => (key(), delta).prop_map(|(key, delta)| Operation::Shorthand(Shorthand::Increment { key, delta })),
+        2 => (key(), payload()).prop_map(|(key, suffix)| Operation::Shorthand(Shorthand::Append { key, suffix })),
+        3 => put.prop_map(|(key, payload, condition, expiry)| Operation::Shorthand(Shorthand::PutIf {
             key,
             stored: StoredValue::encode_plain(&payload),
             condition,
             expiry,
-        }),
-        1 => vec(key(), 1..5).prop_map(|keys| Operation::Remove { keys }),
-        2 => (key(), ttl_ms()).prop_map(|(key, ttl_ms)| Operation::Expire { key, ttl_ms }),
+        })),
+        1 => vec(key(), 1..5).prop_map(|keys| Operation::Shorthand(Shorthand::Remove { keys })),
+        2 => (key(), ttl_ms()).prop_map(|(key, ttl_ms)| Operation::Shorthand(Shorthand::Expire { key, ttl_ms })),
     ]
 }
 

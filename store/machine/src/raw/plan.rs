@@ -2,6 +2,7 @@
 //! the request happens here.
 
 use bytes::Bytes;
+use tinykv_command::Shorthand;
 use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, StepList, When};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Command, Condition, NewExpiry, Operation, Swap, Write};
@@ -106,20 +107,20 @@ pub fn compare_and_swap(
 /// Builds an operation that adds `delta` to a stored integer.
 pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refused> {
     space.check_key(key)?;
-    Ok(Operation::Increment {
+    Ok(Operation::Shorthand(Shorthand::Increment {
         key: space.engine_key(key),
         delta,
-    })
+    }))
 }
 
 /// Builds an operation that appends bytes to a value.
 pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, Refused> {
     space.check_key(key)?;
     limits::check_value(suffix)?;
-    Ok(Operation::Append {
+    Ok(Operation::Shorthand(Shorthand::Append {
         key: space.engine_key(key),
         suffix: Bytes::copy_from_slice(suffix),
-    })
+    }))
 }
 
 /// Builds an operation that stores one value if the condition holds.
@@ -135,12 +136,12 @@ pub fn put_if(
     if let NewExpiry::After { ttl_ms } = expiry {
         limits::check_ttl_ms(ttl_ms)?;
     }
-    Ok(Operation::PutIf {
+    Ok(Operation::Shorthand(Shorthand::PutIf {
         key: space.engine_key(key),
         stored: StoredValue::encode_plain(value),
         condition,
         expiry,
-    })
+    }))
 }
 
 /// Builds an operation that removes several keys and counts those that existed.
@@ -156,16 +157,18 @@ pub fn remove<'a>(
         space.check_key(key)?;
         engine_keys.push(space.engine_key(key));
     }
-    within_limit(Operation::Remove { keys: engine_keys })
+    within_limit(Operation::Shorthand(Shorthand::Remove {
+        keys: engine_keys,
+    }))
 }
 
 /// Builds an operation that sets or removes a key's expiry.
 pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refused> {
     space.check_key(key)?;
-    Ok(Operation::Expire {
+    Ok(Operation::Shorthand(Shorthand::Expire {
         key: space.engine_key(key),
         ttl_ms: limits::check_ttl_ms(ttl_ms)?,
-    })
+    }))
 }
 
 /// Builds an operation from a step list on user keys.

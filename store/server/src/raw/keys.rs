@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::steps::{Change, NextExpiry};
 use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_command::{NewExpiry, Operation, Reply, Swap};
+use tinykv_command::{Operation, Reply, Swap};
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::raw::ranges::{Checksum, Each, Range};
 use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Values};
@@ -277,27 +276,14 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         Operation::CompareAndSwap {
             swap: Swap::Put { ttl_ms, .. },
             ..
-        }
-        | Operation::Expire { ttl_ms, .. }
-        | Operation::PutIf {
-            expiry: NewExpiry::After { ttl_ms },
-            ..
         } => *ttl_ms > 0,
-        Operation::Steps(list) => list.steps.iter().any(|step| {
-            let (Change::Put { expiry, .. } | Change::Expire { expiry, .. }) = &step.change else {
-                return false;
-            };
-            !matches!(expiry, NextExpiry::Never | NextExpiry::Kept)
-        }),
+        Operation::Shorthand(update) => update.sets_expiry(),
+        Operation::Steps(list) => list.steps.iter().any(|step| step.change.sets_expiry()),
         _ => false,
     };
     let reads = match operation {
         Operation::CompareAndSwap { .. }
-        | Operation::Increment { .. }
-        | Operation::Append { .. }
-        | Operation::PutIf { .. }
-        | Operation::Remove { .. }
-        | Operation::Expire { .. }
+        | Operation::Shorthand(_)
         | Operation::Locking(_)
         | Operation::Steps(_) => true,
         Operation::AdvanceTime

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_command::Shorthand;
 use tinykv_command::steps::Change;
 use tinykv_command::{Operation, Percolator};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
@@ -121,19 +122,15 @@ pub fn frees_space(operation: &Operation) -> bool {
         | Operation::BatchPut(_)
         | Operation::Ingest(_)
         | Operation::IngestNew(_)
-        | Operation::CompareAndSwap { .. }
-        | Operation::Increment { .. }
-        | Operation::Append { .. }
-        | Operation::PutIf { .. }
-        | Operation::Expire { .. } => false,
+        | Operation::CompareAndSwap { .. } => false,
         Operation::AdvanceTime
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
         | Operation::Destroy { .. }
         | Operation::Delete { .. }
         | Operation::BatchDelete { .. }
-        | Operation::Remove { .. }
         | Operation::DeleteRange { .. } => true,
+        Operation::Shorthand(update) => matches!(update, Shorthand::Remove { .. }),
         Operation::Steps(list) => {
             let mut steps = list.steps.iter();
             steps.all(|step| matches!(step.change, Change::Read | Change::Remove))

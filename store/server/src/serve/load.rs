@@ -74,18 +74,15 @@ pub(crate) fn keys_written(operation: &Operation) -> u64 {
         Operation::Locking(Locking::Prepare(locks)) => locks.len(),
         Operation::Locking(_) => 0,
         Operation::BatchPut(writes) => writes.len(),
-        Operation::BatchDelete { keys } | Operation::Remove { keys } => keys.len(),
+        Operation::BatchDelete { keys } => keys.len(),
+        Operation::Shorthand(update) => update.keys().len(),
         Operation::Put(_)
         | Operation::Delete { .. }
         | Operation::DeleteRange { .. }
         | Operation::Destroy { .. }
         | Operation::Ingest(_)
         | Operation::IngestNew(_)
-        | Operation::CompareAndSwap { .. }
-        | Operation::Increment { .. }
-        | Operation::Append { .. }
-        | Operation::PutIf { .. }
-        | Operation::Expire { .. } => 1,
+        | Operation::CompareAndSwap { .. } => 1,
         Operation::Steps(list) => list.steps.len(),
         Operation::Percolator(command) => command.keys().len(),
     };

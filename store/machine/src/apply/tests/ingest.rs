@@ -25,10 +25,10 @@ fn command(operation: Operation) -> Command {
 fn a_command_of_the_same_run_reads_the_table() {
     let (mut single, add) = (
         Single::open(),
-        Operation::Increment {
+        Operation::Shorthand(Shorthand::Increment {
             key: "rk".into(),
             delta: 1,
-        },
+        }),
     );
     let proposals =
         [add.clone(), ingest(&["rc", "rk"]), add].map(|it| single.proposal(&command(it)));

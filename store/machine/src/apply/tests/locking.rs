@@ -1,6 +1,7 @@
 //! Locks on raw keys: what they keep out, and what late copies of commands can do.
 
 use bytes::Bytes;
+use tinykv_command::Shorthand;
 use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Serial, Status,
 };
@@ -24,7 +25,7 @@ impl Single {
 
     fn add_one(&mut self) -> Reply {
         let key = Bytes::from("rk");
-        self.operate(Operation::Increment { key, delta: 1 })
+        self.operate(Operation::Shorthand(Shorthand::Increment { key, delta: 1 }))
     }
 }
 

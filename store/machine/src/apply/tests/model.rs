@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tinykv_command::Shorthand;
 use tinykv_command::{Condition, Conflict, Expiry, NewExpiry};
 
 use crate::apply::*;
@@ -48,7 +49,7 @@ impl Model {
 
     fn update(&mut self, now: u64, operation: &Operation) -> Reply {
         match operation {
-            Operation::Increment { key, delta } => {
+            Operation::Shorthand(Shorthand::Increment { key, delta }) => {
                 let key = space::shown(key);
                 let (text, expires_at) = self.look(now, &key).unwrap_or(("0".into(), None));
                 let text = std::str::from_utf8(&text).expect("the test stores text");
@@ -63,7 +64,7 @@ impl Model {
                     .insert(key, (sum.to_string().into(), expires_at));
                 Reply::Sum(sum)
             }
-            Operation::Append { key, suffix } => {
+            Operation::Shorthand(Shorthand::Append { key, suffix }) => {
                 let key = space::shown(key);
                 let (head, expires_at) = self.look(now, &key).unwrap_or_default();
                 let payload = Bytes::from([head, suffix.clone()].concat());
@@ -71,12 +72,12 @@ impl Model {
                 self.values.insert(key, (payload, expires_at));
                 Reply::Length(length)
             }
-            Operation::PutIf {
+            Operation::Shorthand(Shorthand::PutIf {
                 key,
                 stored,
                 condition,
                 expiry,
-            } => {
+            }) => {
                 let key = space::shown(key);
                 let previous = self.look(now, &key);
                 match (condition, &previous) {
@@ -92,7 +93,7 @@ impl Model {
                 self.values.insert(key, (stored.slice(1..), expires_at));
                 Reply::Stored(true)
             }
-            Operation::Remove { keys } => {
+            Operation::Shorthand(Shorthand::Remove { keys }) => {
                 let mut removed = 0;
                 for key in keys {
                     let key = space::shown(key);
@@ -101,7 +102,7 @@ impl Model {
                 }
                 Reply::Removed(removed)
             }
-            Operation::Expire { key, ttl_ms } => {
+            Operation::Shorthand(Shorthand::Expire { key, ttl_ms }) => {
                 let key = space::shown(key);
                 let Some((payload, before)) = self.look(now, &key) else {
                     return Reply::Expiry(Expiry::NotFound);
@@ -118,11 +119,7 @@ impl Model {
     pub(super) fn apply(&mut self, command: &Command) -> Reply {
         let now = command.now.0;
         match &command.operation {
-            update @ (Operation::Increment { .. }
-            | Operation::Append { .. }
-            | Operation::PutIf { .. }
-            | Operation::Remove { .. }
-            | Operation::Expire { .. }) => return self.update(now, update),
+            update @ Operation::Shorthand(_) => return self.update(now, update),
             Operation::AdvanceTime => self.time = self.time.max(now),
             Operation::Put(write) => self.put(now, write),
             Operation::Delete { key } => {

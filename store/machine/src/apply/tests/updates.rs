@@ -31,33 +31,33 @@ impl Single {
 }
 
 fn increment(delta: i64) -> Operation {
-    Operation::Increment {
+    Operation::Shorthand(Shorthand::Increment {
         key: plain(b"k"),
         delta,
-    }
+    })
 }
 
 fn append(suffix: &[u8]) -> Operation {
-    Operation::Append {
+    Operation::Shorthand(Shorthand::Append {
         key: plain(b"k"),
         suffix: Bytes::copy_from_slice(suffix),
-    }
+    })
 }
 
 fn put_if(value: &[u8], condition: Condition, expiry: NewExpiry) -> Operation {
-    Operation::PutIf {
+    Operation::Shorthand(Shorthand::PutIf {
         key: plain(b"k"),
         stored: StoredValue::encode_plain(value),
         condition,
         expiry,
-    }
+    })
 }
 
 fn expire(ttl_ms: u64) -> Operation {
-    Operation::Expire {
+    Operation::Shorthand(Shorthand::Expire {
         key: plain(b"k"),
         ttl_ms,
-    }
+    })
 }
 
 const FOR_EVER: NewExpiry = NewExpiry::After { ttl_ms: 0 };
@@ -100,9 +100,9 @@ fn up_to_its_last_moment_a_value_counts_and_keeps_its_expiry() {
             (Reply::Stored(true), stored("n", None)),
         ),
         (
-            Operation::Remove {
+            Operation::Shorthand(Shorthand::Remove {
                 keys: vec![plain(b"k"), plain(b"k"), plain(b"l")],
-            },
+            }),
             (Reply::Removed(1), None),
             (Reply::Removed(0), None),
         ),
@@ -196,27 +196,27 @@ fn keys_of_updates_have_to_lie_in_the_region() {
     let mut single = Single::open();
     let outside = plain(b"z");
     let rows = [
-        Operation::Increment {
+        Operation::Shorthand(Shorthand::Increment {
             key: outside.clone(),
             delta: 1,
-        },
-        Operation::Append {
+        }),
+        Operation::Shorthand(Shorthand::Append {
             key: outside.clone(),
             suffix: Bytes::new(),
-        },
-        Operation::PutIf {
+        }),
+        Operation::Shorthand(Shorthand::PutIf {
             key: outside.clone(),
             stored: StoredValue::encode_plain(b""),
             condition: Condition::Always,
             expiry: FOR_EVER,
-        },
-        Operation::Remove {
+        }),
+        Operation::Shorthand(Shorthand::Remove {
             keys: vec![plain(b"k"), outside.clone()],
-        },
-        Operation::Expire {
+        }),
+        Operation::Shorthand(Shorthand::Expire {
             key: outside,
             ttl_ms: 1,
-        },
+        }),
     ];
     for operation in rows {
         let command = Command {

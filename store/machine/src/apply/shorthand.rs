@@ -1,0 +1,93 @@
+//! Applies a [`Shorthand`] as steps.
+//!
+//! Replicas of older releases apply the same log entries, so the result must equal theirs. It differs
+//! from that of a step list in three ways:
+//!
+//! * A new expiry advances the region's time only if it is stored.
+//! * Nothing is written for a missing key that is removed, or for an expiry that stays the same.
+//! * A value that cannot be decoded can be removed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tinykv_command::steps::{StepError, StepOutcome, StepsOutcome};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Conflict, Expiry, Reply, Shorthand};
+use tinykv_replica::{ApplyContext, NeedsKeys};
+
+use super::{advance, live, reached, take_steps};
+
+pub(super) fn apply(
+    update: &Shorthand,
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let list = update.steps();
+    let keys: Vec<Bytes> = list.keys().cloned().collect();
+    let before = context.multi_get(&keys)?;
+    let mut values = BTreeMap::new();
+    for (key, stored) in keys.iter().zip(&before) {
+        let value = match (live(stored.clone(), now, context), update) {
+            (Ok(value), _) => value,
+            (Err(_), Shorthand::Remove { .. }) => Some(StoredValue {
+                expires_at: None,
+                payload: Bytes::new(),
+            }),
+            (Err(error), _) => return Ok(Reply::Unreadable(error)),
+        };
+        values.extend(value.map(|value| (key.clone(), value)));
+    }
+    let old_len = values.values().next().map_or(0, |it| it.payload.len());
+    let (StepsOutcome::Done(outcomes), mut writes) =
+        take_steps(list, values, reached(context).max(now))
+    else {
+        unreachable!("the steps expect nothing, and write at most one value");
+    };
+    if update.sets_expiry() && !writes.is_empty() {
+        advance(now, context);
+    }
+    for (key, before) in keys.into_iter().zip(before) {
+        match writes.remove(&key) {
+            Some(after)
+                if after == before
+                    && matches!(update, Shorthand::Remove { .. } | Shorthand::Expire { .. }) => {}
+            Some(Some(stored)) => context.put(key, stored),
+            Some(None) => context.delete(key),
+            None => {}
+        }
+    }
+    Ok(reply(update, &outcomes, old_len))
+}
+
+/// Converts the outcomes of the steps. `old_len` is the previous length of the first value.
+fn reply(update: &Shorthand, outcomes: &[Result<StepOutcome, StepError>], old_len: usize) -> Reply {
+    match (update, outcomes) {
+        (Shorthand::Remove { .. }, _) => {
+            Reply::Removed(outcomes.iter().flatten().filter(|it| it.done).count() as u64)
+        }
+        (Shorthand::Increment { .. }, [Ok(outcome)]) => Reply::Sum(outcome.number),
+        (Shorthand::Increment { .. }, [Err(StepError::Overflow)]) => {
+            Reply::Conflict(Conflict::Overflow)
+        }
+        (Shorthand::Increment { .. }, _) => Reply::Conflict(Conflict::NotAnInteger),
+        (Shorthand::Append { .. }, [Ok(outcome)]) => Reply::Length(outcome.number.unsigned_abs()),
+        (Shorthand::Append { suffix, .. }, _) => {
+            Reply::Conflict(Conflict::TooLong(old_len + suffix.len()))
+        }
+        (Shorthand::PutIf { .. }, _) => {
+            Reply::Stored(matches!(outcomes, [Ok(outcome)] if outcome.done))
+        }
+        (
+            Shorthand::Expire { .. },
+            [
+                Ok(StepOutcome {
+                    previous: Some(previous),
+                    ..
+                }),
+            ],
+        ) => Reply::Expiry(Expiry::Changed {
+            had_expiry: previous.expires_at.is_some(),
+        }),
+        (Shorthand::Expire { .. }, _) => Reply::Expiry(Expiry::NotFound),
+    }
+}
