@@ -80,13 +80,11 @@ pub enum Operation {
     },
     /// Executes steps that have a short encoding of their own.
     Shorthand(Shorthand),
-    /// Executes several steps atomically. Requires cluster version [`Operation::STEPS_FROM`].
+    /// Executes several steps atomically.
     Steps(StepList),
     /// Executes one command of an MVCC transaction. Its keys are user keys.
-    /// Requires cluster version [`Operation::PERCOLATOR_FROM`].
     Percolator(Percolator),
-    /// Executes one command of a raw transaction. Requires cluster version
-    /// [`Operation::PERCOLATOR_FROM`].
+    /// Executes one command of a raw transaction.
     Locking(Locking),
     /// Raises the region's safe point. Data that no reader at or after the safe point needs may
     /// then be removed.
@@ -105,10 +103,8 @@ pub enum Operation {
     DropBodies(Vec<Bytes>),
     /// Ingests prebuilt engine tables atomically and replies with [`Reply::Stored`]. Ingests
     /// nothing if raw keys may be locked, or if a transactional key has a lock or a version.
-    /// Requires cluster version [`Operation::INGEST_FROM`].
     Ingest(Vec<Bytes>),
-    /// Like `Ingest`, but also ingests nothing if one of the raw keys has a value. Requires cluster
-    /// version [`Operation::INGEST_NEW_FROM`].
+    /// Like `Ingest`, but also ingests nothing if one of the raw keys has a value.
     IngestNew(Vec<Bytes>),
 }
 
@@ -118,11 +114,48 @@ impl Operation {
     /// The first cluster version in which all stores support [`Operation::Percolator`].
     pub const PERCOLATOR_FROM: u32 = 4;
 
-    /// The first cluster version in which all stores support [`Operation::Ingest`].
-    pub const INGEST_FROM: u32 = 5;
-
-    /// The first cluster version in which all stores support [`Operation::IngestNew`].
-    pub const INGEST_NEW_FROM: u32 = 6;
+    /// Returns the lowest cluster version at which the operation may be proposed. A store that cannot
+    /// decode a committed entry has to stop.
+    pub fn version_min(&self) -> u32 {
+        match self {
+            Operation::AdvanceTime
+            | Operation::Put(_)
+            | Operation::Delete { .. }
+            | Operation::BatchPut(_)
+            | Operation::BatchDelete { .. }
+            | Operation::DeleteRange { .. }
+            | Operation::CompareAndSwap { .. }
+            | Operation::Shorthand(_) => 1,
+            Operation::Steps(list) => {
+                let versions = list.steps.iter().map(|step| step.change.version_min());
+                versions.fold(Operation::STEPS_FROM, u32::max)
+            }
+            Operation::Percolator(command) => match command {
+                Percolator::Prewrite(..)
+                | Percolator::Commit { .. }
+                | Percolator::RollBack { .. }
+                | Percolator::LockKeys(..)
+                | Percolator::UnlockKeys { .. }
+                | Percolator::Heartbeat { .. }
+                | Percolator::CheckStatus(..)
+                | Percolator::CheckSecondaries { .. }
+                | Percolator::Resolve { .. } => Operation::PERCOLATOR_FROM,
+            },
+            Operation::Locking(
+                Locking::Begin { .. }
+                | Locking::Lock { .. }
+                | Locking::Prepare(..)
+                | Locking::Decide(..)
+                | Locking::Finish { .. }
+                | Locking::Clear(..),
+            )
+            | Operation::RaiseSafePoint(_)
+            | Operation::Destroy { .. }
+            | Operation::DropBodies(_) => Operation::PERCOLATOR_FROM,
+            Operation::Ingest(_) => 5,
+            Operation::IngestNew(_) => 6,
+        }
+    }
 
     /// Encodes the operation as a command without a time, for sending to another store.
     pub fn encode(self) -> Bytes {

@@ -243,6 +243,21 @@ impl StepList {
 }
 
 impl Change {
+    /// Returns the lowest cluster version in which all stores can decode the change.
+    pub fn version_min(&self) -> u32 {
+        match self {
+            Change::Read
+            | Change::Put { .. }
+            | Change::Remove
+            | Change::Expire { .. }
+            | Change::Add { .. }
+            | Change::AddDecimal { .. }
+            | Change::Append { .. }
+            | Change::Overwrite { .. }
+            | Change::Copy { .. } => Operation::STEPS_FROM,
+        }
+    }
+
     /// Returns whether the change may give a key a new expiry, which depends on the region's time.
     pub fn sets_expiry(&self) -> bool {
         match self {

@@ -420,3 +420,17 @@ fn a_newer_format_and_damage_are_named() {
         Err(CommandError::CutShort)
     );
 }
+
+/// The last kind of operation that each cluster version added, by its number in the encoding.
+const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 27)];
+
+proptest! {
+    #[test]
+    fn an_operation_needs_the_version_that_added_its_encoding(operation in operation()) {
+        let needed = operation.version_min();
+        // The format and the time precede the kind.
+        let kind = operation.encode()[9];
+        let added = LAST_KINDS.iter().find(|(_, last)| kind <= *last);
+        prop_assert_eq!(added.map(|(version, _)| *version), Some(needed));
+    }
+}

@@ -28,8 +28,8 @@
 //!
 //! 1. Raise [`CLUSTER_VERSION_MAX`] by one and add a row to the table above.
 //! 2. Make decoders read the new kind regardless of the active version.
-//! 3. Make encoders use it only at that version or above. A store checks `ClusterState::cluster_version` at
-//!    propose, never at apply. Placement checks `State::cluster_version`, also at apply.
+//! 3. Make encoders use it only at that version or above. A store checks `Operation::version_min`
+//!    when it proposes, never at apply. Placement checks `State::cluster_version`, also at apply.
 //! 4. The active version never decreases, so nothing has to be converted back to the old form.
 //!
 //! Protobuf fields that older processes can safely skip need no new version.

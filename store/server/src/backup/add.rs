@@ -29,13 +29,13 @@ impl BackupService {
     ) -> Result<u64, Failed> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
-        let has_transactions = self.shared.cluster.cluster_version() >= Operation::STEPS_FROM;
+        let has_steps = self.shared.cluster.require(Operation::STEPS_FROM).is_ok();
         match family {
             _ if absent.is_empty() => {}
             // If a key has received a value since it was read, the commit fails and the caller
             // retries.
             Family::Transactional => self.commit_pairs(to, &absent, Action::Insert).await?,
-            _ if has_transactions => self.put_if_absent(to, absent).await?,
+            _ if has_steps => self.put_if_absent(to, absent).await?,
             _ => self.put_each_if_absent(to, absent).await?,
         }
         Ok(self.compare_pairs(to, family, pairs).await?.different)

@@ -37,11 +37,11 @@ impl BackupService {
     ) -> Result<bool, Failed> {
         // Ingesting a table of versions never replaces an existing version.
         let is_careful = existing == Existing::Kept && family != Family::Transactional;
-        let (operation, version): (fn(_) -> _, _) = match is_careful {
-            true => (Operation::IngestNew, Operation::INGEST_NEW_FROM),
-            false => (Operation::Ingest, Operation::INGEST_FROM),
+        let operation: fn(_) -> _ = match is_careful {
+            true => Operation::IngestNew,
+            false => Operation::Ingest,
         };
-        if self.shared.cluster.cluster_version() < version {
+        if !self.shared.cluster.allows(&operation(Vec::new())) {
             return Ok(false);
         }
         let reply = match family {

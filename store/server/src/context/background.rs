@@ -9,8 +9,9 @@ use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::apply::MachineState;
 use tinykv_node::handle::Target;
 use tinykv_node::regions::directory::RegionEntry;
-use tinykv_replica::{Command as Envelope, Outcome, Region};
+use tinykv_replica::{Outcome, Region};
 
+use super::StoreContext;
 use super::platform::Platform;
 
 /// Time limit for one command.
@@ -42,18 +43,15 @@ pub(crate) async fn look<T: Send + 'static>(
 }
 
 /// Proposes one of the store's own commands, and returns whether it was applied.
-pub(crate) async fn propose(
-    platform: &dyn Platform,
-    region: &Region,
-    operation: Operation,
-) -> bool {
+pub(crate) async fn propose(context: &StoreContext, region: &Region, operation: Operation) -> bool {
     let command = Command {
         now: PlacementTime(0),
         operation,
     };
-    let envelope = Envelope::build(region.epoch, command.encoded_len(), |out| {
-        command.encode_into(out);
-    });
+    let Ok(envelope) = context.cluster.entry(region.epoch, &command) else {
+        return false;
+    };
+    let platform = &context.platform;
     let deadline = platform.env().now() + TIME_MAX;
     let target = Target {
         group: region.id,

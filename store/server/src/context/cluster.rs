@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use tinykv_command::{Command, Operation};
+use tinykv_machine::limits::Refused;
 use tinykv_process::identity::IdentityRecord;
+use tinykv_replica::{Command as Envelope, RegionEpoch};
 use tinykv_transaction::Timestamp;
 
 /// The latest cluster state that this store received from placement.
@@ -43,6 +46,28 @@ impl ClusterState {
     /// restarts.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.load(Ordering::Relaxed)
+    }
+
+    /// Fails if the cluster version in force is below `needed`.
+    pub(crate) fn require(&self, needed: u32) -> Result<(), Refused> {
+        match self.cluster_version() {
+            in_force if in_force < needed => Err(Refused::ClusterVersion { needed, in_force }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether all stores of the cluster can decode `operation`.
+    pub(crate) fn allows(&self, operation: &Operation) -> bool {
+        self.require(operation.version_min()).is_ok()
+    }
+
+    /// Encodes a command as a log entry. Every proposal of the store is built here, so no entry
+    /// reaches a store that cannot decode it.
+    pub(crate) fn entry(&self, epoch: RegionEpoch, command: &Command) -> Result<Envelope, Refused> {
+        self.require(command.operation.version_min())?;
+        Ok(Envelope::build(epoch, command.encoded_len(), |out| {
+            command.encode_into(out)
+        }))
     }
 
     /// Returns the metadata that the data directory keeps alongside the store's identity.

@@ -260,21 +260,13 @@ impl MvccService {
         Ok(None)
     }
 
-    /// Refuses Percolator commands while stores of an older release may be unable to decode them.
+    /// Refuses a read or a restore in a cluster whose version has no MVCC transactions.
     pub(crate) fn check_cluster_version(&self) -> Result<(), Refused> {
-        let (needed, in_force) = (
-            Operation::PERCOLATOR_FROM,
-            self.shared.cluster.cluster_version(),
-        );
-        match in_force < needed {
-            true => Err(Refused::ClusterVersion { needed, in_force }),
-            false => Ok(()),
-        }
+        self.shared.cluster.require(Operation::PERCOLATOR_FROM)
     }
 
-    /// Validates a command's cluster version, keys and timestamps before it is proposed.
+    /// Validates a command's keys and timestamps before it is proposed.
     async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
-        self.check_cluster_version()?;
         check_keys(to.space, command.keys())?;
         // Checking the latest timestamp is enough: if placement allocated it, the others are not
         // from the future either.

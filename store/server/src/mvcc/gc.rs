@@ -13,7 +13,6 @@
 //! 3. Compactions drop those records. Long values are stored separately and are removed by a
 //!    command.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,7 +58,7 @@ pub(crate) async fn run(context: StoreContext) {
         }
         if cleared > Timestamp::ZERO {
             for entry in platform.directory().all() {
-                collect(&context.platform, &entry, cleared).await;
+                collect(&context, &entry, cleared).await;
             }
         }
     }
@@ -138,7 +137,8 @@ async fn call_leader(
 }
 
 /// Collects the garbage older than `cleared` in a region, if this store leads it.
-async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Timestamp) {
+async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp) {
+    let platform = &context.platform;
     let view = entry.view();
     let Some(state) = view.state.as_ref().filter(|_| view.leads) else {
         return;
@@ -149,7 +149,7 @@ async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Tim
     }
     let safe_point = published(entry).safe_point;
     let raise = Operation::RaiseSafePoint(cleared);
-    if safe_point < cleared && !propose(platform.as_ref(), region, raise).await {
+    if safe_point < cleared && !propose(context, region, raise).await {
         return;
     }
     let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
@@ -157,7 +157,7 @@ async fn collect(platform: &Arc<dyn Platform>, entry: &RegionEntry, cleared: Tim
         let is_last = gone.len() < BODIES_AT_ONCE;
         let is_done = match gone.is_empty() {
             true => true,
-            false => propose(platform.as_ref(), region, Operation::DropBodies(gone)).await,
+            false => propose(context, region, Operation::DropBodies(gone)).await,
         };
         // A refused command is retried in the next round.
         if is_last || !is_done {

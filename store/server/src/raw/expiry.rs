@@ -31,7 +31,7 @@ use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target;
 use tinykv_raft::GroupId;
-use tinykv_replica::{Command as Envelope, RegionEpoch, RegionState};
+use tinykv_replica::RegionState;
 
 use crate::context::StoreContext;
 
@@ -100,7 +100,7 @@ impl Expiry {
     ///
     /// # Errors
     /// Fails on an I/O error or a corrupt table, and leaves the cutoffs unchanged.
-    pub(crate) fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
+    pub fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
         let cutoffs = Cutoffs::gather(&match planted(Mutant::CollectedBeforeFlushed) {
             false => lsm.flushed_snapshot(),
             true => lsm.snapshot(),
@@ -184,15 +184,15 @@ async fn move_time(context: &StoreContext, group: GroupId) {
             deadline,
             answer_by: deadline,
         };
-        let outcome = platform.propose(target, advance_time(epoch, now)).await;
+        let command = Command {
+            now,
+            operation: Operation::AdvanceTime,
+        };
+        let envelope = context.cluster.entry(epoch, &command);
+        let envelope = envelope.expect("every cluster version can advance the time");
+        let outcome = platform.propose(target, envelope).await;
         tracing::debug!(%group, ?outcome, "moved the time by which values expire");
     }
-}
-
-fn advance_time(epoch: RegionEpoch, now: PlacementTime) -> Envelope {
-    let operation = Operation::AdvanceTime;
-    let command = Command { now, operation };
-    Envelope::build(epoch, command.encoded_len(), |out| command.encode_into(out))
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::Reply;
 use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_command::{Operation, Reply};
-use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::plan;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
@@ -47,13 +46,9 @@ impl RawService {
             let found = self.get(to, step.key.clone()).await?;
             return Ok(read(found, step.returns_payload));
         }
-        let in_force = self.shared.cluster.cluster_version();
         let mut operation = plan::steps(to.space, list)?;
-        if in_force < Operation::STEPS_FROM {
-            operation = plan::swap_of(&operation).ok_or(Refused::ClusterVersion {
-                needed: Operation::STEPS_FROM,
-                in_force,
-            })?;
+        if !self.shared.cluster.allows(&operation) {
+            operation = plan::swap_of(&operation).unwrap_or(operation);
         }
         match self.change(to, operation).await? {
             Reply::Steps(outcome) => Ok(outcome),

@@ -118,14 +118,9 @@ impl RawService {
     }
 
     fn check_locks_allowed(&self, to: &Destination) -> Result<(), Refused> {
-        let (needed, in_force) = (
-            Operation::PERCOLATOR_FROM,
-            self.shared.cluster.cluster_version(),
-        );
         match to.space {
             Space::Keyspace => Err(Refused::NotServed("locks on raw keys of a keyspace")),
-            Space::Plain if in_force < needed => Err(Refused::ClusterVersion { needed, in_force }),
-            Space::Plain => Ok(()),
+            Space::Plain => self.shared.cluster.require(Operation::PERCOLATOR_FROM),
         }
     }
 

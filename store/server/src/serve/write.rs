@@ -13,7 +13,7 @@ use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target as Address;
 use tinykv_raft::Term;
-use tinykv_replica::{Answer, Command as Envelope, Doubt, Outcome, StoreId};
+use tinykv_replica::{Answer, Doubt, Outcome, StoreId};
 
 use super::admission::frees_space;
 use super::metrics::Kind;
@@ -114,7 +114,7 @@ impl Calls {
         let permit = self.shared.admission.admit(len, patience, sleep).await?;
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
-        let envelope = Envelope::build(target.epoch, len, |out| command.encode_into(out));
+        let envelope = self.shared.cluster.entry(target.epoch, &command)?;
         drop(command);
         let platform = &self.shared.platform;
         // A commit stays open until its command's outcome is known, however long that takes.

@@ -60,7 +60,7 @@ pub(crate) async fn run(context: StoreContext) {
             }
             () = &mut pause => pause = platform.sleep(life / SWEEPS_PER_LIFE),
         }
-        let found = sweep(platform).await;
+        let found = sweep(&context).await;
         let now = platform.now();
         first_seen.retain(|owner, _| found.contains_key(owner));
         for (owner, remains) in found {
@@ -74,7 +74,8 @@ pub(crate) async fn run(context: StoreContext) {
 }
 
 /// Collects the records and locks in all regions that this store leads and that may have locks.
-async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
+async fn sweep(context: &StoreContext) -> BTreeMap<Owner, Remains> {
+    let platform = &context.platform;
     let mut all = BTreeMap::<Owner, Remains>::new();
     for entry in platform.directory().all() {
         // Read the epoch, then the serial, then take the snapshot, so that a `Clear` command is
@@ -93,7 +94,7 @@ async fn sweep(platform: &Arc<dyn Platform>) -> BTreeMap<Owner, Remains> {
         // A peer that lost its data during the scan was removed from the directory first.
         let current = platform.directory().group(entry.group());
         if found.is_empty() && current.is_some_and(|current| Arc::ptr_eq(&current, &entry)) {
-            clear(platform, state.region.clone(), machine.locked);
+            clear(context, state.region.clone(), machine.locked);
         }
         for (owner, here) in found {
             let remains = all.entry(owner).or_default();
@@ -134,13 +135,13 @@ fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, Remains>, LsmError
     Ok(found)
 }
 
-fn clear(platform: &Arc<dyn Platform>, region: Region, upto: Serial) {
-    let proposer = Arc::clone(platform);
+fn clear(context: &StoreContext, region: Region, upto: Serial) {
+    let proposer = context.clone();
     let clear = async move {
         let operation = Operation::Locking(Locking::Clear(upto));
-        propose(proposer.as_ref(), &region, operation).await;
+        propose(&proposer, &region, operation).await;
     };
-    platform.spawn("clear", Box::pin(clear));
+    context.platform.spawn("clear", Box::pin(clear));
 }
 
 /// Ends a transaction if this store has its record. Otherwise finishes the local locks according to
