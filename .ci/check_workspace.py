@@ -26,7 +26,7 @@ EDGES = {
     "tinykv-replica": {"raft", "wal", "lsm", "keys"},
     "tinykv-process": {"env", "proto", "tls", "access"},
     "tinykv-node": {"process", "replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
-    "tinykv-client": {"proto", "keys", "tls"},
+    "tinykv-client": {"proto", "keys", "tls", "command"},
     "tinykv-backup": {"client", "proto", "keys", "tls"},
     "tinykv-transaction": {"keys"},
     "tinykv-command": {"keys", "transaction"},

@@ -82,6 +82,8 @@ pub use bytes::Bytes;
 pub use error::{BatchError, Conflict, Doubt, Error, FailedPart, RangeError, Reason};
 pub use leader_calls::LeaderCalls;
 pub use range::{Checksum, Scan};
+#[doc(hidden)]
+pub use raw::Scope;
 pub use raw::{
     Condition, EncodedSteps, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions,
     RawClient, ScanStream, StepsError, Swap, WriteBatch,

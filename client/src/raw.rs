@@ -26,7 +26,7 @@ use crate::shell::{Driver, Rpc};
 pub use atomic::{Condition, PutOptions, Swap};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
-pub use steps::{EncodedSteps, StepsError};
+pub use steps::{EncodedSteps, Scope, StepsError};
 pub use write::WriteBatch;
 
 /// Options of a client. The defaults suit most programs.

@@ -76,10 +76,8 @@ enum Command {
     Checksum(data::Checksum),
     /// Compare and swap: write a key only if it has the expected value
     Cas(data::Cas),
-    /// Add to an integer value
-    Incr(update::Incr),
-    /// Append to a value
-    Append(update::Append),
+    #[command(flatten)]
+    Update(update::Update),
     /// Show a key's remaining time to live
     Ttl(lifetime::Ttl),
     /// Set a key's time to live
@@ -199,8 +197,7 @@ impl Cli {
             Command::Count(count) => count.run(global).await,
             Command::Checksum(checksum) => checksum.run(global).await,
             Command::Cas(cas) => cas.run(global).await,
-            Command::Incr(incr) => incr.run(global).await,
-            Command::Append(append) => append.run(global).await,
+            Command::Update(update) => update.run(global).await,
             Command::Ttl(ttl) => ttl.run(global).await,
             Command::Expire(expire) => expire.run(global).await,
             Command::Persist(persist) => persist.run(global).await,

@@ -1,9 +1,11 @@
 //! Steps on raw keys. Intended for stores, which know the encoding of the steps.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use thiserror::Error as ThisError;
+use tinykv_command::steps::{StepList, StepsOutcome};
 use tinykv_keys::RoutingKey;
 use tinykv_proto::store::{RawTransactRequest, RawWriteRequest};
 
@@ -11,6 +13,7 @@ use super::RawClient;
 use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::routing::Point;
+use crate::{AttemptLog, Doubt};
 
 /// The error of a step list that was not executed, or whose outcome is unknown.
 #[derive(Clone, Debug, ThisError)]
@@ -46,34 +49,79 @@ impl EncodedSteps {
     }
 }
 
+/// The keys that a step list may combine.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Keys of any regions. Keys of several regions make a raw transaction.
+    AnyRegions,
+    /// Keys of one region.
+    OneRegion,
+    /// Keys of one region that begin with the prefixes of their keyspaces.
+    Keyspace,
+}
+
 impl RawClient {
+    /// Executes steps atomically. Every kind of step can be sent this way, so a new atomic command
+    /// needs no RPC of its own.
+    ///
+    /// This is public only for TinyKV's own programs, because its types change with the log's format.
+    #[doc(hidden)]
+    pub async fn steps(&self, list: StepList, scope: Scope) -> Result<StepsOutcome, StepsError> {
+        let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
+        if keys.is_empty() {
+            return Ok(StepsOutcome::Done(Vec::new()));
+        }
+        let access = match list.only_reads() {
+            true => Access::Read,
+            false => Access::Write,
+        };
+        let encoded = EncodedSteps {
+            keys,
+            has_keyspaces: scope == Scope::Keyspace,
+            access,
+            command: list.encode(),
+        };
+        let outcome = match scope {
+            Scope::AnyRegions => Box::pin(self.transact_anywhere(encoded)).await?,
+            Scope::OneRegion | Scope::Keyspace => self.transact(encoded).await?,
+        };
+        StepsOutcome::decode(&outcome).map_err(|error| {
+            let message = format!("the outcome cannot be read: {error}");
+            StepsError::Call(Error::Undetermined {
+                doubt: Doubt::Told { message },
+                story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
+            })
+        })
+    }
+
     /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
     /// version is 4 or higher.
-    pub async fn transact_anywhere(&self, transaction: EncodedSteps) -> Result<Bytes, StepsError> {
-        let ends = transaction.keys.first().zip(transaction.keys.last());
+    pub async fn transact_anywhere(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
+        let ends = steps.keys.first().zip(steps.keys.last());
         let Some((first, last)) =
-            ends.filter(|(first, last)| first != last && !transaction.has_keyspaces)
+            ends.filter(|(first, last)| first != last && !steps.has_keyspaces)
         else {
-            return self.transact(transaction).await;
+            return self.transact(steps).await;
         };
         let (point, deadline) = (Point::At(first.clone()), self.deadline());
         let route = self.driver.locate(point.clone(), deadline).await?;
         // Try the single-region call first: older stores support no other.
         if route.bounds().contains(last) {
-            match self.transact(transaction.clone()).await {
+            match self.transact(steps.clone()).await {
                 Err(StepsError::Apart(_)) => {}
                 ended => return ended,
             }
         }
         let request = |_: &Target| {
             Ok(RawWriteRequest {
-                command: transaction.command.clone(),
+                command: steps.command.clone(),
                 ..Default::default()
             })
         };
         let (response, _) = self
             .driver
-            .call_as(transaction.access, point, deadline, request)
+            .call_as(steps.access, point, deadline, request)
             .await?;
         match response.outcome.is_empty() {
             true => Err(StepsError::Apart([first.clone(), last.clone()])),
@@ -83,22 +131,22 @@ impl RawClient {
 
     /// Sends a step list to the leader of the region that contains all its keys, and returns the
     /// encoded outcome.
-    pub async fn transact(&self, transaction: EncodedSteps) -> Result<Bytes, StepsError> {
-        let Some(first) = transaction.keys.first() else {
+    pub async fn transact(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
+        let Some(first) = steps.keys.first() else {
             return Err(Error::bad_request("a transaction names at least one key").into());
         };
-        let point = Point::At(transaction.place(first));
+        let point = Point::At(steps.place(first));
         let deadline = self.deadline();
         let mut is_fresh = false;
         loop {
             let mut apart = None;
             let request = |target: &Target| {
                 let bounds = target.route.bounds();
-                let mut keys = transaction.keys.iter();
-                match keys.find(|key| !bounds.contains(&transaction.place(key))) {
+                let mut keys = steps.keys.iter();
+                match keys.find(|key| !bounds.contains(&steps.place(key))) {
                     None => Ok(RawTransactRequest {
-                        command: transaction.command.clone(),
-                        has_keyspaces: transaction.has_keyspaces,
+                        command: steps.command.clone(),
+                        has_keyspaces: steps.has_keyspaces,
                         ..Default::default()
                     }),
                     Some(other) => {
@@ -107,7 +155,7 @@ impl RawClient {
                     }
                 }
             };
-            let (access, point) = (transaction.access, point.clone());
+            let (access, point) = (steps.access, point.clone());
             let called = self.driver.call_as(access, point, deadline, request).await;
             match apart {
                 None => return Ok(called?.0.outcome),

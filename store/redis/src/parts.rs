@@ -1,10 +1,11 @@
 //! Executes `EXEC` region by region, for stores started with `--resp-multi by-region`.
 
+use tinykv_client::Scope;
 use tinykv_client::{Error, RawClient, StepsError};
 use tinykv_command::steps::{Change, Step, StepList, StepsOutcome};
 
 use super::reply::Reply;
-use super::transact::{Scope, hand_over, told, too_long};
+use super::transact::{told, too_long};
 
 /// Executes the steps in as few parts as the region boundaries allow. The parts run sequentially,
 /// and each is atomic.
@@ -16,7 +17,10 @@ pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<St
     while let Some(mut part) = parts.pop() {
         let steps = part.iter().map(|at| steps[*at].clone()).collect();
         let expected = Vec::new();
-        match hand_over(client, StepList { expected, steps }, Scope::OneRegion).await {
+        match client
+            .steps(StepList { expected, steps }, Scope::OneRegion)
+            .await
+        {
             Ok(StepsOutcome::Done(found)) => {
                 taken += part.len();
                 for (at, outcome) in part.into_iter().zip(found) {

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use tinykv_client::Scan;
+use tinykv_client::Scope;
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_keys::{INTERNAL_KEYSPACE, KeyspaceMode, prefixed_key};
 
@@ -14,7 +15,7 @@ use super::command::Page;
 use super::glob;
 use super::perform::{Outcome, Stores, refused};
 use super::reply::Reply;
-use super::transact::{Scope, hand_over, told};
+use super::transact::told;
 
 /// Total key size at which a page ends early.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -72,7 +73,11 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
         return Ok(key);
     }
     let look = step(cursor, Change::Read);
-    let found = match hand_over(&stores.client, StepList::one(look), Scope::Keyspace).await {
+    let found = match stores
+        .client
+        .steps(StepList::one(look), Scope::Keyspace)
+        .await
+    {
         Ok(StepsOutcome::Done(outcomes)) => outcomes.into_iter().flatten().next(),
         Ok(StepsOutcome::Unexpected | StepsOutcome::TooLong) => None,
         Err(error) => return Err(told(error)),
@@ -93,7 +98,7 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
         expiry: NextExpiry::After(CURSOR_AGE_MAX_MS),
     };
     let put = StepList::one(step(cursor, put));
-    if let Err(error) = hand_over(&stores.client, put, Scope::Keyspace).await {
+    if let Err(error) = stores.client.steps(put, Scope::Keyspace).await {
         tracing::debug!("a cursor is known to this store alone: {error}");
     }
     cursor

@@ -1,13 +1,11 @@
 //! Executes transactions: those of a single command, and those between `MULTI` and `EXEC`.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use tinykv_client::retry::Access;
-use tinykv_client::{AttemptLog, Doubt, EncodedSteps, Error, RawClient, StepsError};
+use tinykv_client::Scope;
+use tinykv_client::{RawClient, StepsError};
 use tinykv_command::limits::COMMAND_BYTES_MAX;
 use tinykv_command::steps::{Change, Expected, Step, StepList, StepsOutcome, When};
 
@@ -143,51 +141,10 @@ pub(super) async fn execute(
 
 /// Executes a transaction atomically, across any number of regions.
 async fn carry_out(client: &RawClient, transaction: StepList) -> Result<StepsOutcome, Reply> {
-    hand_over(client, transaction, Scope::AnyRegions)
+    client
+        .steps(transaction, Scope::AnyRegions)
         .await
         .map_err(told)
-}
-
-/// The allowed locations of a transaction's keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
-    AnyRegions,
-    OneRegion,
-    /// One region, with keys that include their keyspace prefixes.
-    Keyspace,
-}
-
-/// Submits a transaction to the leader of the region that contains its lowest key.
-pub(super) async fn hand_over(
-    client: &RawClient,
-    transaction: StepList,
-    scope: Scope,
-) -> Result<StepsOutcome, StepsError> {
-    let keys: BTreeSet<Bytes> = transaction.keys().cloned().collect();
-    if keys.is_empty() {
-        return Ok(StepsOutcome::Done(Vec::new()));
-    }
-    let access = match transaction.only_reads() {
-        true => Access::Read,
-        false => Access::Write,
-    };
-    let encoded = EncodedSteps {
-        keys,
-        has_keyspaces: scope == Scope::Keyspace,
-        access,
-        command: transaction.encode(),
-    };
-    let outcome = match scope {
-        Scope::AnyRegions => Box::pin(client.transact_anywhere(encoded)).await?,
-        Scope::OneRegion | Scope::Keyspace => client.transact(encoded).await?,
-    };
-    StepsOutcome::decode(&outcome).map_err(|error| {
-        let message = format!("the outcome cannot be read: {error}");
-        StepsError::Call(Error::Undetermined {
-            doubt: Doubt::Told { message },
-            story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
-        })
-    })
 }
 
 pub(super) fn too_long() -> Reply {

@@ -3,6 +3,7 @@
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+use super::keys::update;
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
@@ -11,11 +12,13 @@ pub(super) fn command() -> Command {
     super::help::grouped(Cli::command()).mut_subcommands(|command| with_examples(command, ""))
 }
 
+fn lines() -> impl Iterator<Item = &'static str> {
+    EXAMPLES.lines().chain(update::EXAMPLES.lines())
+}
+
 fn with_examples(command: Command, parents: &str) -> Command {
     let path = format!("{parents}{} ", command.get_name());
-    let own = EXAMPLES
-        .lines()
-        .filter(|line| line.starts_with(&path) || *line == path.trim_end());
+    let own = lines().filter(|line| line.starts_with(&path) || *line == path.trim_end());
     let lines: String = own.flat_map(|line| ["\n  tinykv-ctl ", line]).collect();
     debug_assert!(!lines.is_empty(), "{path}has no example");
     let before = command
@@ -31,7 +34,7 @@ fn with_examples(command: Command, parents: &str) -> Command {
 mod tests {
     #[test]
     fn each_example_can_be_typed() {
-        for line in super::EXAMPLES.lines() {
+        for line in super::lines() {
             super::command()
                 .no_binary_name(true)
                 .try_get_matches_from(line.split(' '))

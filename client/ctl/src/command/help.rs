@@ -3,9 +3,12 @@
 use std::fmt::Write;
 
 use clap::Command;
+use clap::Subcommand;
 use clap::error::ContextKind;
 
-/// Headings of the help, each with its commands.
+use super::keys::update::Update;
+
+/// The headings, and the commands below each. `UPDATES` stands for all variants of [`Update`].
 const GROUPS: [(&str, &str); 7] = [
     (
         "Getting started",
@@ -13,7 +16,7 @@ const GROUPS: [(&str, &str); 7] = [
     ),
     (
         "Keys",
-        "put get del scan watch count checksum cas incr append ttl expire persist txn",
+        "put get del scan watch count checksum cas UPDATES ttl expire persist txn",
     ),
     (
         "Files and backups",
@@ -47,6 +50,14 @@ const HINTS: [(&str, &str); 9] = [
     ("dbsize", "`tinykv-ctl count`"),
 ];
 
+/// Returns the names of a group's commands.
+fn expand(names: &str) -> Vec<String> {
+    let updates = Update::augment_subcommands(Command::new(""));
+    let updates: Vec<&str> = updates.get_subcommands().map(Command::get_name).collect();
+    let names = names.replace("UPDATES", &updates.join(" "));
+    names.split(' ').map(str::to_owned).collect()
+}
+
 /// Replaces the flat list of commands in the help with a grouped one.
 pub(super) fn grouped(command: Command) -> Command {
     let style = *command.get_styles().get_header();
@@ -54,8 +65,8 @@ pub(super) fn grouped(command: Command) -> Command {
     // Writing to a string cannot fail.
     for (heading, names) in GROUPS {
         let _ = write!(template, "\n{style}{heading}:{style:#}\n");
-        for it in names
-            .split(' ')
+        for it in expand(names)
+            .iter()
             .filter_map(|name| command.find_subcommand(name))
         {
             let about = it.get_about().unwrap_or_default();
@@ -89,7 +100,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_one_group() {
-        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|it| it.1.split(' ')).collect();
+        let mut listed: Vec<String> = GROUPS.iter().flat_map(|it| expand(it.1)).collect();
         let command = examples::command();
         let mut all: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
         listed.sort_unstable();

@@ -7,6 +7,27 @@ use super::data;
 use crate::failure::Failure;
 use crate::global::Global;
 
+/// The examples in the help of these commands, one on each line.
+pub(crate) const EXAMPLES: &str = "incr visits 5\nappend log line";
+
+// A doc comment here would replace the description of the whole program.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Update {
+    /// Add to an integer value
+    Incr(Incr),
+    /// Append to a value
+    Append(Append),
+}
+
+impl Update {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Update::Incr(incr) => incr.run(global).await,
+            Update::Append(append) => append.run(global).await,
+        }
+    }
+}
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The value is decimal text, as in Redis; a missing key counts as 0. Prints the new value.")]
@@ -19,7 +40,7 @@ pub(crate) struct Incr {
 }
 
 impl Incr {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+    async fn run(self, global: &Global) -> Result<(), Failure> {
         let key = global.key(&self.key)?;
         let sum = data::connect(global).increment(key, self.delta).await?;
         global.answer(&json!({ "value": sum }), &sum.to_string());
@@ -37,7 +58,7 @@ pub(crate) struct Append {
 }
 
 impl Append {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+    async fn run(self, global: &Global) -> Result<(), Failure> {
         let key = global.key(&self.key)?;
         let length = data::connect(global)
             .append(key, Bytes::from(self.value))
