@@ -3,12 +3,12 @@
 //! Shards publish changes. Services look up regions by group or key, and read their lease cells and
 //! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use parking_lot::RwLock;
+use crossbeam_skiplist::SkipMap;
+use parking_lot::Mutex;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
 use tokio::sync::watch;
@@ -68,22 +68,24 @@ impl RegionEntry {
     pub fn view(&self) -> Arc<RegionView> {
         self.view.load_full()
     }
+
+    fn has_region(&self, matches: impl FnOnce(&Region) -> bool) -> bool {
+        let view = self.view.load();
+        view.state.as_ref().is_some_and(|it| matches(&it.region))
+    }
 }
 
 /// The index of all local Raft groups.
 #[derive(Debug, Default)]
 pub struct Directory {
-    tables: RwLock<Tables>,
-    changes: watch::Sender<()>,
-    timeline: Timeline,
-}
-
-#[derive(Debug, Default)]
-struct Tables {
-    by_group: BTreeMap<GroupId, Arc<RegionEntry>>,
+    by_group: SkipMap<GroupId, Arc<RegionEntry>>,
     /// Entries by start key. The key includes the group id because a region and the one that
     /// replaces it may briefly both be present.
-    by_start: BTreeMap<(Bytes, GroupId), Arc<RegionEntry>>,
+    by_start: SkipMap<(Bytes, GroupId), Arc<RegionEntry>>,
+    /// Held by a shard while it changes both maps. Readers take no lock.
+    writing: Mutex<()>,
+    changes: watch::Sender<()>,
+    timeline: Timeline,
 }
 
 impl Directory {
@@ -94,35 +96,30 @@ impl Directory {
 
     /// Looks up a group by its id.
     pub fn group(&self, group: GroupId) -> Option<Arc<RegionEntry>> {
-        self.tables.read().by_group.get(&group).cloned()
+        let found = self.by_group.get(&group)?;
+        Some(Arc::clone(found.value()))
     }
 
     /// Returns the region that contains a routing key.
     pub fn find(&self, key: &[u8]) -> Option<Arc<RegionEntry>> {
-        let tables = self.tables.read();
         let upto = (Bytes::copy_from_slice(key), GroupId(u64::MAX));
-        let below = tables.by_start.range(..=upto).rev();
-        below
-            .map(|(_, entry)| entry)
-            .find(|entry| {
-                let view = entry.view.load();
-                view.state
-                    .as_ref()
-                    .is_some_and(|state| state.region.contains(key))
-            })
-            .cloned()
+        let mut below = self.by_start.range(..=upto).rev();
+        let found = below.find(|it| it.value().has_region(|region| region.contains(key)))?;
+        Some(Arc::clone(found.value()))
     }
 
     /// Returns all groups, ordered by id.
     pub fn all(&self) -> Vec<Arc<RegionEntry>> {
-        self.tables.read().by_group.values().cloned().collect()
+        self.by_group
+            .iter()
+            .map(|it| Arc::clone(it.value()))
+            .collect()
     }
 
     /// Returns the number of groups that this node leads.
     pub fn leaders(&self) -> usize {
-        let tables = self.tables.read();
-        let leads = |entry: &&Arc<RegionEntry>| entry.view.load().leads;
-        tables.by_group.values().filter(leads).count()
+        let all = self.by_group.iter();
+        all.filter(|it| it.value().view.load().leads).count()
     }
 
     /// Subscribes to future changes. Updates of leases and of state machine state send no
@@ -133,13 +130,10 @@ impl Directory {
 
     /// Returns another region whose range overlaps that of `region`, if there is one.
     pub(crate) fn overlapping(&self, region: &Region) -> Option<GroupId> {
-        let tables = self.tables.read();
-        let others = tables.by_start.values().filter(|entry| {
-            let view = entry.view.load();
-            let overlaps = |state: &Arc<RegionState>| state.region.overlaps(region);
-            entry.group != region.id && view.state.as_ref().is_some_and(overlaps)
-        });
-        others.map(|entry| entry.group).next()
+        // By id, because an iteration by start key could miss a region whose start changes meanwhile.
+        let mut others = self.by_group.iter().filter(|it| *it.key() != region.id);
+        let found = others.find(|it| it.value().has_region(|other| other.overlaps(region)))?;
+        Some(*found.key())
     }
 
     /// Applies a change that a shard has published.
@@ -238,19 +232,13 @@ impl Directory {
     }
 
     fn put_view(&self, group: GroupId, view: RegionView) {
-        let mut tables = self.tables.write();
+        let _writing = self.writing.lock();
         let start = |view: &RegionView| view.state.as_ref().map(|s| s.region.start.clone());
         let new_start = start(&view);
-        let entry = match tables.by_group.get(&group) {
+        let (entry, old_start) = match self.group(group) {
             Some(entry) => {
-                let entry = Arc::clone(entry);
                 let old = entry.view.swap(Arc::new(view));
-                if let Some(old_start) = start(&old)
-                    && new_start.as_ref() != Some(&old_start)
-                {
-                    tables.by_start.remove(&(old_start, group));
-                }
-                entry
+                (entry, start(&old))
             }
             None => {
                 let entry = Arc::new(RegionEntry {
@@ -259,18 +247,24 @@ impl Directory {
                     traffic: Traffic::default(),
                     view: ArcSwap::from_pointee(view),
                 });
-                tables.by_group.insert(group, Arc::clone(&entry));
-                entry
+                self.by_group.insert(group, Arc::clone(&entry));
+                (entry, None)
             }
         };
-        if let Some(start) = new_start {
-            tables.by_start.insert((start, group), entry);
+        // Inserting a key again would first remove it, and a reader could miss the region.
+        if new_start != old_start {
+            if let Some(start) = new_start {
+                self.by_start.insert((start, group), entry);
+            }
+            if let Some(start) = old_start {
+                self.by_start.remove(&(start, group));
+            }
         }
     }
 
     fn remove(&self, group: GroupId, peer: PeerId) {
-        let mut tables = self.tables.write();
-        let Some(entry) = tables.by_group.get(&group).cloned() else {
+        let _writing = self.writing.lock();
+        let Some(entry) = self.group(group) else {
             return;
         };
         let view = entry.view.load();
@@ -278,9 +272,9 @@ impl Directory {
             return;
         }
         entry.lease.publish(None);
-        tables.by_group.remove(&group);
+        self.by_group.remove(&group);
         if let Some(state) = &view.state {
-            tables.by_start.remove(&(state.region.start.clone(), group));
+            self.by_start.remove(&(state.region.start.clone(), group));
         }
     }
 }
