@@ -4,9 +4,7 @@
 //! shard and stays there until the process exits. After a restart its id determines its shard
 //! again, unless the parent has to replay the split and needs the child on the same shard.
 
-use std::collections::BTreeMap;
-
-use parking_lot::RwLock;
+use dashmap::DashMap;
 use tinykv_raft::GroupId;
 
 /// The mapping from each group of a process to its shard.
@@ -15,32 +13,31 @@ pub(crate) struct ShardMap {
     count: usize,
     /// Groups that are not on their default shard. An entry outlives its peer, because the
     /// tombstone stays on that shard.
-    elsewhere: RwLock<BTreeMap<GroupId, usize>>,
+    elsewhere: DashMap<GroupId, usize>,
 }
 
 impl ShardMap {
     pub(crate) fn new(count: usize) -> ShardMap {
         ShardMap {
             count,
-            elsewhere: RwLock::default(),
+            elsewhere: DashMap::new(),
         }
     }
 
     /// Returns the number of the shard that owns a group.
     pub(crate) fn of(&self, group: GroupId) -> usize {
-        let elsewhere = self.elsewhere.read();
-        elsewhere.get(&group).copied().unwrap_or(self.by_id(group))
+        let elsewhere = self.elsewhere.get(&group);
+        elsewhere.map_or(self.by_id(group), |shard| *shard)
     }
 
     pub(crate) fn set(&self, group: GroupId, shard: usize) {
         if self.of(group) == shard {
             return;
         }
-        let mut elsewhere = self.elsewhere.write();
         if self.by_id(group) == shard {
-            elsewhere.remove(&group);
+            self.elsewhere.remove(&group);
         } else {
-            elsewhere.insert(group, shard);
+            self.elsewhere.insert(group, shard);
         }
     }
 
@@ -68,6 +65,6 @@ mod tests {
         assert_eq!((shard_map.of(even), shard_map.of(odd)), (0, 0));
         shard_map.set(odd, 1);
         assert_eq!(shard_map.of(odd), 1);
-        assert!(shard_map.elsewhere.read().is_empty());
+        assert!(shard_map.elsewhere.is_empty());
     }
 }

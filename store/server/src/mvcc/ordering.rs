@@ -107,7 +107,10 @@ impl MvccService {
         let is_covered = timestamps.covers(to.target.region, leadership);
         if !is_covered && !planted(Mutant::EarlierReadersForgotten) {
             self.draw(to).await?;
-            timestamps.cover(to.target.region, leadership);
+            let directory = self.shared.platform.directory();
+            timestamps.cover(to.target.region, leadership, |it| {
+                directory.group(it).is_some()
+            });
         }
         Ok(term)
     }

@@ -7,10 +7,10 @@
 //! timestamp. Those reads used earlier ones, because their leader could serve them only before this
 //! one was elected, or before the regions were merged.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dashmap::DashMap;
 use parking_lot::Mutex;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, Term};
@@ -29,7 +29,7 @@ pub(super) struct Timestamps {
     /// The physical time of the latest timestamp, and the monotonic time of its arrival.
     time: Mutex<Option<(u64, Duration)>>,
     /// For each region, the term and range version for which a timestamp was obtained.
-    leaderships: Mutex<BTreeMap<GroupId, (Term, u64)>>,
+    leaderships: DashMap<GroupId, (Term, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Timestamps {
     /// Returns whether a timestamp was obtained while leading the region in this term and range
     /// version.
     pub(super) fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
-        let known = self.leaderships.lock().get(&region).copied();
+        let known = self.leaderships.get(&region).map(|it| *it);
         known.is_some_and(|it| {
             it.0 == leadership.0
                 && (it.1 == leadership.1 || planted(Mutant::MergedReadersForgotten))
@@ -76,10 +76,20 @@ impl Timestamps {
     }
 
     /// Records that a timestamp was obtained after this leadership began.
-    pub(super) fn cover(&self, region: GroupId, leadership: (Term, u64)) {
-        let before = self.leaderships.lock().insert(region, leadership);
+    ///
+    /// Each time the number of regions has doubled, those that are not `is_local` are forgotten.
+    pub(super) fn cover(
+        &self,
+        region: GroupId,
+        leadership: (Term, u64),
+        is_local: impl Fn(GroupId) -> bool,
+    ) {
+        let before = self.leaderships.insert(region, leadership);
         if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {
             tinykv_machine::probe::hit("timestamp_drawn_for_a_new_range");
+        }
+        if before.is_none() && self.leaderships.len().is_power_of_two() {
+            self.leaderships.retain(|region, _| is_local(*region));
         }
     }
 }
@@ -91,9 +101,19 @@ mod tests {
     #[test]
     fn an_election_and_a_merge_each_need_a_new_timestamp() {
         let (timestamps, region) = (Timestamps::default(), GroupId(1));
-        timestamps.cover(region, (Term(2), 5));
+        timestamps.cover(region, (Term(2), 5), |_| true);
         assert!(timestamps.covers(region, (Term(2), 5)));
         assert!(!timestamps.covers(region, (Term(3), 5)));
         assert!(!timestamps.covers(region, (Term(2), 6)));
+    }
+
+    #[test]
+    fn regions_that_have_left_the_store_are_forgotten() {
+        let timestamps = Timestamps::default();
+        for id in 1..1_000 {
+            timestamps.cover(GroupId(id), (Term(1), 1), |it| it.0 == 1 || it.0 == id);
+        }
+        assert!(timestamps.leaderships.len() <= 4);
+        assert!(timestamps.covers(GroupId(1), (Term(1), 1)));
     }
 }
