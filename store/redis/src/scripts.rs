@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::sync::LazyLock;
 
 use parking_lot::Mutex;
+use ring::digest;
 
 /// Maximum number of cached digests. Beyond it, the lowest digests are evicted, and clients resend
 /// the script text.
@@ -203,46 +204,9 @@ fn is_word(byte: u8) -> bool {
 
 /// Returns the hexadecimal SHA-1 digest (RFC 3174) by which clients identify a script.
 fn sha1(text: &[u8]) -> String {
-    let mut state: [u32; 5] = [
-        0x6745_2301,
-        0xEFCD_AB89,
-        0x98BA_DCFE,
-        0x1032_5476,
-        0xC3D2_E1F0,
-    ];
-    let mut message = text.to_vec();
-    message.push(0x80);
-    while message.len() % 64 != 56 {
-        message.push(0);
-    }
-    message.extend_from_slice(&(8 * text.len() as u64).to_be_bytes());
-    for block in message.chunks_exact(64) {
-        let mut words = [0_u32; 80];
-        for (word, bytes) in words.iter_mut().zip(block.chunks_exact(4)) {
-            *word = u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-        }
-        for at in 16..80 {
-            let mixed = words[at - 3] ^ words[at - 8] ^ words[at - 14] ^ words[at - 16];
-            words[at] = mixed.rotate_left(1);
-        }
-        let [mut a, mut b, mut c, mut d, mut e] = state;
-        for (at, word) in words.iter().enumerate() {
-            let (mixed, constant) = match at {
-                0..20 => ((b & c) | (!b & d), 0x5A82_7999),
-                20..40 => (b ^ c ^ d, 0x6ED9_EBA1),
-                40..60 => ((b & c) | (b & d) | (c & d), 0x8F1B_BCDC),
-                _ => (b ^ c ^ d, 0xCA62_C1D6_u32),
-            };
-            let next = a.rotate_left(5).wrapping_add(mixed).wrapping_add(e);
-            let next = next.wrapping_add(constant).wrapping_add(*word);
-            (e, d, c, b, a) = (d, c, b.rotate_left(30), a, next);
-        }
-        for (sum, part) in state.iter_mut().zip([a, b, c, d, e]) {
-            *sum = sum.wrapping_add(part);
-        }
-    }
-    state.iter().fold(String::new(), |mut digest, word| {
-        write!(digest, "{word:08x}").expect("a string takes all");
+    let sum = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, text);
+    sum.as_ref().iter().fold(String::new(), |mut digest, byte| {
+        write!(digest, "{byte:02x}").expect("a string takes all");
         digest
     })
 }
