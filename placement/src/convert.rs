@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_keys::{Asker, Bounds};
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{eraftpb, metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
@@ -24,22 +25,6 @@ use crate::view::{
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub use operators::manual_from_proto;
 pub use remains::{remains_from_proto, removed_to_proto};
-
-/// Converts a peer into the message sent to clients and stores.
-pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
-    let role = match peer.role {
-        PeerRole::Voter => metapb::PeerRole::Voter,
-        PeerRole::Learner => metapb::PeerRole::Learner,
-        PeerRole::IncomingVoter => metapb::PeerRole::IncomingVoter,
-        PeerRole::DemotingVoter | PeerRole::LeavingVoter => metapb::PeerRole::DemotingVoter,
-    };
-    metapb::Peer {
-        id: peer.id.0,
-        store_id: peer.store.0,
-        role: role.into(),
-        is_witness: false,
-    }
-}
 
 fn peer_from_proto(peer: &metapb::Peer) -> Result<Peer, String> {
     let role = match metapb::PeerRole::try_from(peer.role) {

@@ -3,19 +3,17 @@
 use std::time::Duration;
 
 use tinykv_keys::Asker;
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::placement;
 use tonic::{Request, Response, Status};
 
 use super::audit::audited;
 use super::operators::list_running;
 use super::{Service, millis, respond};
-use crate::convert::{
-    down_to_proto, peer_to_proto, pending_to_proto, region_to_proto, store_to_proto,
-};
+use crate::convert::{down_to_proto, pending_to_proto, region_to_proto, store_to_proto};
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
-use crate::schedule::Cluster;
-use crate::schedule::ClusterModel;
+use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{Settings, State};
 use crate::view::{RegionView, StoreState};
 

@@ -7,6 +7,7 @@ mod scan;
 use std::time::Duration;
 
 use tinykv_keys::{Asker, Bounds};
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, Region};
@@ -14,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::client_kind::Caller;
 use super::{PATIENCE, Service, failure};
-use crate::convert::{down_to_proto, peer_to_proto, pending_to_proto, region_to_proto};
+use crate::convert::{down_to_proto, pending_to_proto, region_to_proto};
 use crate::leadership::Leadership;
 use crate::state::{Routes, State};
 use crate::view::{RegionView, StoreState};

@@ -33,6 +33,7 @@ pub mod regions;
 pub mod storage;
 mod threads;
 
+pub mod convert;
 pub mod handle;
 pub mod hooks;
 pub mod metrics;

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use tinykv_keys::Asker;
 use tinykv_machine::space;
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
-use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch};
+use tinykv_replica::{Region, RegionEpoch};
 use tinykv_transaction::Timestamp;
 
 /// Converts a timestamp from placement's wire format.
@@ -24,22 +25,6 @@ pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
     metapb::RegionEpoch {
         conf_ver: epoch.conf_ver,
         version: epoch.version,
-    }
-}
-
-/// Converts a peer to its wire format.
-pub fn peer_to_proto(peer: Peer) -> metapb::Peer {
-    let role = match peer.role {
-        PeerRole::Voter => metapb::PeerRole::Voter,
-        PeerRole::Learner => metapb::PeerRole::Learner,
-        PeerRole::IncomingVoter => metapb::PeerRole::IncomingVoter,
-        PeerRole::DemotingVoter | PeerRole::LeavingVoter => metapb::PeerRole::DemotingVoter,
-    };
-    metapb::Peer {
-        id: peer.id.0,
-        store_id: peer.store.0,
-        role: role.into(),
-        is_witness: false,
     }
 }
 

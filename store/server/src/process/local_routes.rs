@@ -8,13 +8,14 @@ use tinykv_client::routing::{Point, Route, StoreId};
 use tinykv_client::{OwnStore, RouteFallback, wire};
 use tinykv_keys::Asker;
 use tinykv_machine::apply::StoreMachine;
+use tinykv_node::convert::peer_to_proto;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_replica as replica;
 use tonic::codegen::Service;
 use tonic::service::Routes;
 
-use crate::context::convert::{peer_to_proto, region_to_proto};
+use crate::context::convert::region_to_proto;
 use crate::context::placement::Stores;
 
 /// The routing information that a store has locally.

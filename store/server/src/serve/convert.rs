@@ -6,12 +6,13 @@ use std::sync::Arc;
 use tinykv_keys::Asker;
 use tinykv_machine::limits::Refused;
 use tinykv_machine::space::Space;
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{errorpb, kvrpcpb};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Region, StoreId};
 
 use super::routing::{RegionError, Target};
-use crate::context::convert::{epoch, peer_to_proto, region_to_proto};
+use crate::context::convert::{epoch, region_to_proto};
 
 /// Extracts a request's target from its context. Missing fields become 0, which matches nothing.
 pub fn target(context: Option<&kvrpcpb::Context>) -> Target {

@@ -6,7 +6,8 @@
 //! call's status. The bootstrap sends commands, which the log encodes.
 
 use tinykv_keys::Asker;
-use tinykv_placement::convert::{peer_to_proto, region_to_proto};
+use tinykv_node::convert::peer_to_proto;
+use tinykv_placement::convert::region_to_proto;
 use tinykv_placement::schedule::Manual;
 use tinykv_placement::state::{self, Command};
 use tinykv_proto::pdpb;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tinykv_keys::Asker;
+use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Role};
 use tinykv_replica::{
@@ -16,7 +17,7 @@ use tokio::sync::mpsc;
 use super::flows::Telling;
 use super::order::{NotCarriedOut, Order, Task, order};
 use super::rhythm::Rhythm;
-use crate::context::convert::{peer_to_proto, region_to_proto};
+use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
 use crate::regions::RegionsContext;
 use crate::regions::splitting::sizes::measure;
