@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
@@ -25,8 +25,8 @@ impl LeaderCalls {
     /// Creates a client for the cluster with these placement members.
     pub fn new(placements: &[String], credentials: &Credentials) -> LeaderCalls {
         LeaderCalls {
-            driver: Driver::new(placements, Asker::Encoded, None, credentials.clone()),
-            raw: Driver::new(placements, Asker::Raw, None, credentials.clone()),
+            driver: Driver::new(placements, KeyView::Encoded, None, credentials.clone()),
+            raw: Driver::new(placements, KeyView::Raw, None, credentials.clone()),
         }
     }
 

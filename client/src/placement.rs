@@ -62,7 +62,7 @@ pub struct Link {
     members: Mutex<Members>,
     /// The sender fields of each request header. The cluster ID is kept in `members`.
     sender: Mutex<pdpb::RequestHeader>,
-    /// The value of `tinykv_proto::ASKER_METADATA` in each request, if there is one.
+    /// The value of `tinykv_proto::KEY_VIEW_METADATA` in each request, if there is one.
     key_view: Option<&'static str>,
     /// See [`Link::denial`].
     denial: Mutex<Option<String>>,
@@ -368,7 +368,7 @@ impl Link {
         if let Some(key_view) = self.key_view {
             let key_view = MetadataValue::from_static(key_view);
             let metadata = request.metadata_mut();
-            metadata.insert(tinykv_proto::ASKER_METADATA, key_view);
+            metadata.insert(tinykv_proto::KEY_VIEW_METADATA, key_view);
         }
         let answer = timeout_at(until, message.send(connection.channel.clone(), request)).await;
         if let Ok(answer) = &answer {

@@ -116,7 +116,7 @@ impl Visit for Count {
         if counted.resume_key.is_empty() {
             self.walk.finish_region(route);
         } else {
-            self.walk.go_on_from(counted.resume_key);
+            self.walk.resume_from(counted.resume_key);
         }
     }
 }
@@ -300,7 +300,7 @@ impl Visit for Pages {
 
     fn on_answer(&mut self, route: &Route, response: kvrpcpb::RawScanResponse) {
         if !response.resume_key.is_empty() {
-            self.walk.go_on_from(response.resume_key);
+            self.walk.resume_from(response.resume_key);
         } else if let Some(last) = response.kvs.last()
             && response.kvs.len() >= self.limit() as usize
         {
@@ -308,7 +308,7 @@ impl Visit for Pages {
                 Direction::Forward => successor(&last.key),
                 Direction::Reverse => last.key.clone(),
             };
-            self.walk.go_on_from(from);
+            self.walk.resume_from(from);
         } else {
             self.walk.finish_region(route);
         }

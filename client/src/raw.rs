@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::{Asker, check_key, check_value};
+use tinykv_keys::{KeyView, check_key, check_value};
 use tinykv_proto::kvrpcpb;
 
 use crate::Credentials;
@@ -107,7 +107,7 @@ impl RawClient {
         credentials: Credentials,
     ) -> RawClient {
         RawClient {
-            driver: Arc::new(Driver::new(placements, Asker::Raw, None, credentials)),
+            driver: Arc::new(Driver::new(placements, KeyView::Raw, None, credentials)),
             options,
         }
     }
@@ -132,7 +132,7 @@ impl RawClient {
         RawClient {
             driver: Arc::new(Driver::new(
                 placements,
-                Asker::Raw,
+                KeyView::Raw,
                 Some(known),
                 credentials,
             )),
@@ -217,11 +217,11 @@ impl RawClient {
     }
 
     /// Makes the next call of a visit.
-    async fn go_on<V>(&self, visit: &mut V) -> Result<(), Error>
+    async fn visit_next<V>(&self, visit: &mut V) -> Result<(), Error>
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {
-        self.driver.go_on(visit, self.deadline()).await
+        self.driver.visit_next(visit, self.deadline()).await
     }
 
     /// Makes all calls of a visit.
@@ -230,7 +230,7 @@ impl RawClient {
         V: Visit<Request: Rpc> + Send + Sync,
     {
         while visit.point().is_some() {
-            self.go_on(visit).await?;
+            self.visit_next(visit).await?;
         }
         Ok(())
     }

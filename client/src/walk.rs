@@ -78,12 +78,18 @@ impl Walk {
     }
 
     /// Resumes after a page that ended early: a forward walk at this key, a reverse walk below it.
-    pub fn go_on_from(&mut self, key: Bytes) {
+    pub fn resume_from(&mut self, key: Bytes) {
         match self.direction {
             Direction::Forward => self.lower = key,
             Direction::Reverse => self.upper = key,
         }
         self.done = !self.upper.is_empty() && self.lower >= self.upper;
+    }
+
+    /// The former name of [`Walk::resume_from`].
+    #[deprecated(note = "use `resume_from`")]
+    pub fn go_on_from(&mut self, key: Bytes) {
+        self.resume_from(key);
     }
 
     /// Marks the rest of this region as visited.
@@ -100,7 +106,7 @@ impl Walk {
                 Direction::Forward if is_hasty => successor(at_edge),
                 _ => at_edge.clone(),
             };
-            self.go_on_from(next);
+            self.resume_from(next);
         }
     }
 }

@@ -9,7 +9,7 @@ mod remains;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tinykv_keys::{Asker, Bounds};
+use tinykv_keys::{Bounds, KeyView};
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{eraftpb, metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Term};
@@ -48,8 +48,8 @@ fn peer_from_proto(peer: &metapb::Peer) -> Result<Peer, String> {
 
 /// Converts a region into the key encoding that the client expects. Returns `None` if its range is
 /// empty in that encoding.
-pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
-    let seen = Bounds::new(&region.start, &region.end).seen_by(asker)?;
+pub fn region_to_proto(region: &Region, key_view: KeyView) -> Option<metapb::Region> {
+    let seen = Bounds::new(&region.start, &region.end).seen_by(key_view)?;
     Some(metapb::Region {
         id: region.id.0,
         start_key: seen.start.into(),
@@ -347,7 +347,7 @@ pub fn order_to_proto(order: &Order) -> pdpb::RegionHeartbeatResponse {
         }
         Change::Merge(target) => {
             response.merge = Some(pdpb::Merge {
-                target: region_to_proto(target, Asker::Stored),
+                target: region_to_proto(target, KeyView::Stored),
             });
         }
     }

@@ -46,7 +46,7 @@ enum Pace {
     /// The loop runs when it is woken, or after the idle interval.
     AtRest,
     /// The loop runs soon, to retry or complete work in progress.
-    UnderWay,
+    InProgress,
 }
 
 /// The next action for the group's membership.
@@ -217,7 +217,7 @@ impl LeaderLoop {
         // Subscribe before the first read, so that no change is missed.
         let mut changes = self.group.platform().changes();
         let mut known_leader = self.group.known_leader();
-        let mut pace = Pace::UnderWay;
+        let mut pace = Pace::InProgress;
         while !stop.is_requested() {
             tokio::select! {
                 biased;
@@ -235,13 +235,13 @@ impl LeaderLoop {
                 }
                 Some(leadership) => {
                     self.end(&leadership);
-                    Pace::UnderWay
+                    Pace::InProgress
                 }
                 None if known_leader.leads => {
                     if let Err(error) = self.begin(known_leader.term).await {
                         tracing::debug!("leadership has not begun yet: {error}");
                     }
-                    Pace::UnderWay
+                    Pace::InProgress
                 }
                 None => Pace::AtRest,
             }
@@ -456,7 +456,7 @@ impl LeaderLoop {
         self.record_clock_lag(leadership).await;
         if let Err(error) = self.raise_bound(leadership).await {
             tracing::debug!("the timestamp bound was not raised: {error}");
-            pace = Pace::UnderWay;
+            pace = Pace::InProgress;
         }
         pace = pace.max(self.settle_members(leadership).await);
         let settings = *self.group.state().read().settings();
@@ -469,13 +469,13 @@ impl LeaderLoop {
                 Ok(ids) => ids,
                 Err(error) => {
                     tracing::debug!("an operator was not begun: {error}");
-                    return Pace::UnderWay;
+                    return Pace::InProgress;
                 }
             };
             leadership.admit(decision, ids, &settings, self.group.now());
         }
         match leadership.is_at_work(&self.group.state().read()) {
-            true => Pace::UnderWay,
+            true => Pace::InProgress,
             false => pace,
         }
     }
@@ -484,14 +484,14 @@ impl LeaderLoop {
     async fn settle_members(&self, leadership: &Leadership) -> Pace {
         let step = match self.next_member_step().await {
             NextStep::None => return Pace::AtRest,
-            NextStep::Awaited => return Pace::UnderWay,
+            NextStep::Awaited => return Pace::InProgress,
             NextStep::Now(step) => step,
         };
         match self.group.change_members(step, leadership.term).await {
             Ok(()) => tracing::info!("the placement group has changed: {step:?}"),
             Err(why) => tracing::debug!("the placement group does not change yet: {why}"),
         }
-        Pace::UnderWay
+        Pace::InProgress
     }
 
     async fn next_member_step(&self) -> NextStep {

@@ -28,7 +28,7 @@ mod settings;
 mod simulate;
 mod splits;
 mod stores;
-mod timestamps;
+mod tso;
 mod versions;
 
 use std::pin::Pin;

@@ -36,14 +36,14 @@ mod generated {
 }
 
 /// The metadata key with which TinyKV's client declares its format of keys and bounds to placement:
-/// [`ASKER_RAW`] or [`ASKER_ENCODED`]. Other clients do not send it.
-pub const ASKER_METADATA: &str = "tinykv-asker";
+/// [`KEY_VIEW_RAW`] or [`KEY_VIEW_ENCODED`]. Other clients do not send it.
+pub const KEY_VIEW_METADATA: &str = "tinykv-asker";
 
-/// Value of [`ASKER_METADATA`]: keys and bounds are plain, as for raw keys without keyspace.
-pub const ASKER_RAW: &str = "raw";
+/// Value of [`KEY_VIEW_METADATA`]: keys and bounds are plain, as for raw keys without keyspace.
+pub const KEY_VIEW_RAW: &str = "raw";
 
-/// Value of [`ASKER_METADATA`]: keys and bounds are memcomparable encodings.
-pub const ASKER_ENCODED: &str = "encoded";
+/// Value of [`KEY_VIEW_METADATA`]: keys and bounds are memcomparable encodings.
+pub const KEY_VIEW_ENCODED: &str = "encoded";
 
 /// The message of the `UNAVAILABLE` status with which a process rejects a request without reading
 /// it, because it has reached its limit of client connections.
@@ -51,3 +51,15 @@ pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
 
 pub use generated::tinykv::{backup, check, explain, peer, placement, security, store};
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
+
+/// The former name of [`KEY_VIEW_METADATA`].
+#[deprecated(note = "use `KEY_VIEW_METADATA`")]
+pub const ASKER_METADATA: &str = KEY_VIEW_METADATA;
+
+/// The former name of [`KEY_VIEW_RAW`].
+#[deprecated(note = "use `KEY_VIEW_RAW`")]
+pub const ASKER_RAW: &str = KEY_VIEW_RAW;
+
+/// The former name of [`KEY_VIEW_ENCODED`].
+#[deprecated(note = "use `KEY_VIEW_ENCODED`")]
+pub const ASKER_ENCODED: &str = KEY_VIEW_ENCODED;

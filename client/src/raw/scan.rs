@@ -97,7 +97,7 @@ impl ExpiryScan {
             if let Some(error) = &self.refused {
                 return Err(error.clone());
             }
-            Box::pin(self.client.go_on(&mut self.pages)).await?;
+            Box::pin(self.client.visit_next(&mut self.pages)).await?;
             let page = std::mem::take(&mut self.pages.page);
             let ttls_ms = std::mem::take(&mut self.pages.ttls_ms);
             if page.is_empty() {
@@ -146,7 +146,7 @@ impl ScanStream {
             if let Some(error) = &self.refused {
                 return Err(error.clone());
             }
-            Box::pin(self.client.go_on(&mut self.pages)).await?;
+            Box::pin(self.client.visit_next(&mut self.pages)).await?;
             self.page = std::mem::take(&mut self.pages.page).into();
         }
     }

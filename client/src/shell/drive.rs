@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::pdpb::ErrorType;
-use tinykv_proto::{ASKER_ENCODED, ASKER_RAW};
+use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
 use tracing::field::{Empty, display};
@@ -49,7 +49,7 @@ pub(crate) struct Driver {
     connections: Arc<Connections>,
     pub(crate) placement: Link,
     /// The view of region bounds that matches this client's keys.
-    asker: Asker,
+    key_view: KeyView,
     /// Used when placement does not answer.
     fallback: Option<Arc<dyn RouteFallback>>,
     /// The store of this process, if there is one.
@@ -75,7 +75,7 @@ impl Driver {
     /// fallback.
     pub(crate) fn new(
         placements: &[String],
-        asker: Asker,
+        key_view: KeyView,
         fallback: Option<Arc<dyn RouteFallback>>,
         credentials: Credentials,
     ) -> Driver {
@@ -84,12 +84,12 @@ impl Driver {
         Driver {
             clock,
             placement: Link::over(clock, connections.clone(), placements, PATIENCE).with_key_view(
-                match asker {
-                    Asker::Encoded => ASKER_ENCODED,
-                    Asker::Raw | Asker::Stored => ASKER_RAW,
+                match key_view {
+                    KeyView::Encoded => KEY_VIEW_ENCODED,
+                    KeyView::Raw | KeyView::Stored => KEY_VIEW_RAW,
                 },
             ),
-            asker,
+            key_view,
             connections,
             own: fallback.as_ref().and_then(|known| known.own_store()),
             fallback,
@@ -104,7 +104,7 @@ impl Driver {
         Driver {
             seeds: Mutex::new(Random::new(seed)),
             host: Some(host),
-            ..Driver::new(&[], Asker::Encoded, None, Credentials::default())
+            ..Driver::new(&[], KeyView::Encoded, None, Credentials::default())
         }
     }
 
@@ -340,7 +340,7 @@ impl Driver {
         }
         let deadline = self.lookup_deadline(timeout);
         Box::pin(async move {
-            let located = lookup::locate(&self.placement, self.asker, point, deadline).await;
+            let located = lookup::locate(&self.placement, self.key_view, point, deadline).await;
             located.or_else(|failure| match (failure, &self.fallback) {
                 (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
                 (failure, Some(known)) => known.route(point).ok_or(failure),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::{Asker, KEY_BYTES_MAX, memcomparable};
+use tinykv_keys::{KEY_BYTES_MAX, KeyView, memcomparable};
 use tinykv_proto::pdpb;
 
 use crate::placement::{GetPrevRegionRequest, Link};
@@ -18,25 +18,25 @@ const BEYOND_ALL_KEYS: usize = KEY_BYTES_MAX / 8 * 9 + 4_096;
 /// Looks up the region that contains a point.
 pub(super) async fn locate(
     placement: &Link,
-    asker: Asker,
+    key_view: KeyView,
     point: &Point,
     deadline: Duration,
 ) -> Result<Route, LookupFailure> {
     let key = match point {
-        Point::At(key) => bound(asker, key),
+        Point::At(key) => bound(key_view, key),
         Point::Below(limit) if limit.is_empty() => Bytes::from(vec![0xFF; BEYOND_ALL_KEYS]),
-        Point::Below(limit) => bound(asker, limit),
+        Point::Below(limit) => bound(key_view, limit),
     };
     let request = pdpb::GetRegionRequest {
         region_key: key,
         ..pdpb::GetRegionRequest::default()
     };
     let found = placement.call_by(request.clone(), deadline).await?;
-    let found = to_route(asker, found)?;
+    let found = to_route(key_view, found)?;
     match point {
         Point::Below(limit) if !limit.is_empty() && found.start >= limit => {
             let request = GetPrevRegionRequest(request);
-            to_route(asker, placement.call_by(request, deadline).await?)
+            to_route(key_view, placement.call_by(request, deadline).await?)
         }
         _ => Ok(found),
     }
@@ -63,19 +63,19 @@ pub(super) async fn store_address(
 }
 
 /// Converts a key into the form that placement expects.
-fn bound(asker: Asker, key: &Bytes) -> Bytes {
-    match asker {
-        Asker::Encoded => Bytes::from(memcomparable::encode(key)),
-        Asker::Raw | Asker::Stored => key.clone(),
+fn bound(key_view: KeyView, key: &Bytes) -> Bytes {
+    match key_view {
+        KeyView::Encoded => Bytes::from(memcomparable::encode(key)),
+        KeyView::Raw | KeyView::Stored => key.clone(),
     }
 }
 
 /// Extracts the route from a response.
-fn to_route(asker: Asker, answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
+fn to_route(key_view: KeyView, answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
     let leader = answer.leader;
-    let region = answer.region.map(|region| match asker {
-        Asker::Encoded => wire::decode_bounds(region),
-        Asker::Raw | Asker::Stored => region,
+    let region = answer.region.map(|region| match key_view {
+        KeyView::Encoded => wire::decode_bounds(region),
+        KeyView::Raw | KeyView::Stored => region,
     });
     let route = region.and_then(|region| wire::route(region, leader.as_ref()));
     route.ok_or_else(|| LookupFailure::Unknown {

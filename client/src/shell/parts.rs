@@ -16,7 +16,7 @@ pub(crate) const PARTS_AT_ONCE: usize = 8;
 
 impl Driver {
     /// Makes the next call of a visit.
-    pub(crate) async fn go_on<V>(&self, visit: &mut V, deadline: Duration) -> Result<(), Error>
+    pub(crate) async fn visit_next<V>(&self, visit: &mut V, deadline: Duration) -> Result<(), Error>
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {

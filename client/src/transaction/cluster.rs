@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tinykv_keys::{Asker, KeyspaceMode, keyspace_prefix};
+use tinykv_keys::{KeyView, KeyspaceMode, keyspace_prefix};
 use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
 use tinykv_proto::kvrpcpb;
 use tokio::runtime::Handle;
@@ -49,7 +49,7 @@ impl Cluster {
         placements: &[String],
         options: TransactionOptions,
     ) -> Result<Arc<Cluster>, TransactionError> {
-        let driver = Driver::new(placements, Asker::Encoded, None, options.credentials);
+        let driver = Driver::new(placements, KeyView::Encoded, None, options.credentials);
         let deadline = driver.now() + options.deadline;
         let keyspace = match options.keyspace {
             Some(name) => Keyspace::load(&driver, name, deadline).await?,

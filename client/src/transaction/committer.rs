@@ -7,7 +7,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb::{self, prewrite_request::PessimisticAction};
 
 use super::commit::{Commit, Refusal, Step, is_small, is_whole};
-use super::fate::Asker;
+use super::fate::Requester;
 use super::held::Held;
 use super::lock_resolver::LockResolver;
 use super::writes::Mutation;
@@ -59,7 +59,8 @@ impl Committer {
     async fn take_steps(&mut self, end: Duration) -> Result<Timestamp, TransactionError> {
         let holder = self.held.holder.clone();
         let cluster = &holder.cluster;
-        let mut resolver = LockResolver::new(cluster, Asker::Writer(holder.start), self.deadline);
+        let mut resolver =
+            LockResolver::new(cluster, Requester::Writer(holder.start), self.deadline);
         let mut commit = Commit::default();
         loop {
             // Boxed steps: a one-phase commit does not carry and copy their state.

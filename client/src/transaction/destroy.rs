@@ -35,7 +35,7 @@ impl TransactionClient {
         };
         while destruction.point().is_some() {
             let deadline = cluster.deadline();
-            let removed = cluster.driver.go_on(&mut destruction, deadline).await;
+            let removed = cluster.driver.visit_next(&mut destruction, deadline).await;
             removed.map_err(admit_doubt)?;
             if !destruction.error.is_empty() {
                 let error = kvrpcpb::KeyError {

@@ -59,7 +59,7 @@ pub enum Fate {
 
 /// The transaction that encountered a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     /// A reader at this timestamp.
     Reader(Timestamp),
     /// A writer with this start timestamp, which needs to lock the key itself.
@@ -81,13 +81,13 @@ pub(crate) enum Decision {
     GiveUp,
 }
 
-impl Asker {
+impl Requester {
     /// Returns the timestamp past which an open transaction's commit must be pushed; zero for no
     /// push.
     pub(crate) fn pushes_beyond(self) -> Timestamp {
         match self {
-            Asker::Reader(version) => version,
-            Asker::Writer(_) => Timestamp::ZERO,
+            Requester::Reader(version) => version,
+            Requester::Writer(_) => Timestamp::ZERO,
         }
     }
 
@@ -106,21 +106,21 @@ impl Asker {
         };
         match self {
             // The lock's client is probably alive and about to resolve the lock itself.
-            Asker::Reader(version) if !lock.is_expired(now) => match commit {
+            Requester::Reader(version) if !lock.is_expired(now) => match commit {
                 Some(commit) if commit <= version => Decision::ReadThrough,
                 _ => Decision::PassOver,
             },
-            Asker::Reader(_) | Asker::Writer(_) => Decision::Finish(commit),
+            Requester::Reader(_) | Requester::Writer(_) => Decision::Finish(commit),
         }
     }
 
     fn decide_open(self, lock: &Lock, fate: Fate, waited: Duration) -> Decision {
         match self {
-            Asker::Reader(_) if fate == (Fate::Open { is_later: true }) => Decision::PassOver,
-            Asker::Writer(start) if lock.start < start && waited >= WAIT_FOR_OLDER => {
+            Requester::Reader(_) if fate == (Fate::Open { is_later: true }) => Decision::PassOver,
+            Requester::Writer(start) if lock.start < start && waited >= WAIT_FOR_OLDER => {
                 Decision::GiveUp
             }
-            Asker::Reader(_) | Asker::Writer(_) => Decision::Wait,
+            Requester::Reader(_) | Requester::Writer(_) => Decision::Wait,
         }
     }
 }
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_reader_sees_what_was_committed_by_its_time() {
-        let reader = Asker::Reader(NOW);
+        let reader = Requester::Reader(NOW);
         let earlier = Fate::Committed(NOW.before(Duration::from_millis(1)));
         let later = Fate::Committed(NOW.next());
         let decide = |fate| reader.decide(&lock(10), fate, NOW, SHORT);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn what_dead_clients_left_is_cleaned_up_by_readers_too() {
-        let reader = Asker::Reader(NOW);
+        let reader = Requester::Reader(NOW);
         let commit = NOW.before(Duration::from_millis(500));
         let decide = |fate| reader.decide(&lock(1_001), fate, NOW, SHORT);
         let finished = Decision::Finish(Some(commit));
@@ -173,7 +173,7 @@ mod tests {
         let older = lock(10);
         let younger = lock(0);
         let open = Fate::Open { is_later: false };
-        let writer = Asker::Writer(NOW.before(Duration::from_millis(5)));
+        let writer = Requester::Writer(NOW.before(Duration::from_millis(5)));
         assert_eq!(writer.decide(&older, open, NOW, SHORT), Decision::Wait);
         let long = WAIT_FOR_OLDER;
         assert_eq!(writer.decide(&older, open, NOW, long), Decision::GiveUp);

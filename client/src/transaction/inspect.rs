@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::cluster::Cluster;
-use super::fate::{Asker, Decision, Fate, Lock};
+use super::fate::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionClient, TransactionError, convert};
 use crate::range::Visit;
 use crate::routing::{Point, Route};
@@ -105,7 +105,8 @@ impl TransactionClient {
                 let (lock, deadline) = (&locks[0], cluster.deadline());
                 let ends_missing = lock.is_expired(now);
                 let fate = cluster.fate(lock, Timestamp::ZERO, now, ends_missing, deadline);
-                let decision = Asker::Writer(now).decide(lock, fate.await?, now, Duration::ZERO);
+                let decision =
+                    Requester::Writer(now).decide(lock, fate.await?, now, Duration::ZERO);
                 if let Decision::Finish(commit) = decision {
                     resolved += locks.len() as u64;
                     let keys = locks.into_iter().map(|lock| lock.key).collect();
@@ -161,7 +162,7 @@ impl Pages {
     }
 
     async fn next(&mut self, cluster: &Cluster) -> Result<Vec<Lock>, TransactionError> {
-        cluster.driver.go_on(self, cluster.deadline()).await?;
+        cluster.driver.visit_next(self, cluster.deadline()).await?;
         let answer = std::mem::take(&mut self.answer);
         match answer.error {
             Some(error) => Err(convert::refusal(error).into()),
@@ -191,7 +192,7 @@ impl Visit for Pages {
     fn on_answer(&mut self, route: &Route, answer: kvrpcpb::ScanLockResponse) {
         match answer.locks.last() {
             Some(last) if answer.locks.len() >= PAGE_LOCKS as usize => {
-                self.walk.go_on_from(successor(&last.key));
+                self.walk.resume_from(successor(&last.key));
             }
             _ if answer.error.is_some() => {}
             _ => self.walk.finish_region(route),

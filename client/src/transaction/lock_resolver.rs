@@ -10,7 +10,7 @@ use tinykv_proto::kvrpcpb;
 use super::cluster::Cluster;
 use super::commit::Refusal;
 use super::convert;
-use super::fate::{Asker, Decision, Fate, Lock};
+use super::fate::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionError};
 use crate::retry::Backoff;
 use crate::routing::Point;
@@ -18,7 +18,7 @@ use crate::routing::Point;
 /// The state of lock resolution for one call.
 #[derive(Debug)]
 pub(crate) struct LockResolver {
-    asker: Asker,
+    requester: Requester,
     /// The call's deadline.
     pub(crate) deadline: Duration,
     /// Transactions whose locks can be ignored.
@@ -31,9 +31,9 @@ pub(crate) struct LockResolver {
 }
 
 impl LockResolver {
-    pub(crate) fn new(cluster: &Cluster, asker: Asker, deadline: Duration) -> LockResolver {
+    pub(crate) fn new(cluster: &Cluster, requester: Requester, deadline: Duration) -> LockResolver {
         LockResolver {
-            asker,
+            requester,
             deadline,
             passed: Vec::new(),
             committed: Vec::new(),
@@ -70,7 +70,7 @@ impl LockResolver {
         }
         for (start, locks) in by_transaction {
             let lock = &locks[0];
-            let pushes_beyond = self.asker.pushes_beyond();
+            let pushes_beyond = self.requester.pushes_beyond();
             let fate = cluster
                 .fate(
                     lock,
@@ -81,7 +81,7 @@ impl LockResolver {
                 )
                 .await?;
             let waited = cluster.driver.now().saturating_sub(since);
-            match self.asker.decide(lock, fate, now, waited) {
+            match self.requester.decide(lock, fate, now, waited) {
                 Decision::PassOver => self.passed.push(start.0),
                 Decision::ReadThrough => self.committed.push(start.0),
                 Decision::Finish(commit) => {

@@ -5,7 +5,7 @@ use tinykv_proto::kvrpcpb;
 use tokio::sync::oneshot;
 
 use super::commit::Refusal;
-use super::fate::Asker;
+use super::fate::Requester;
 use super::held::{Held, Holder};
 use super::lock_resolver::LockResolver;
 use super::{Timestamp, TransactionError, convert};
@@ -50,7 +50,7 @@ impl Reservations {
         let (holder, cluster) = (&*holder, &holder.cluster);
         let deadline = cluster.deadline();
         // Never abort in favour of an older transaction: the stores detect deadlocks.
-        let mut resolver = LockResolver::new(cluster, Asker::Writer(Timestamp::ZERO), deadline);
+        let mut resolver = LockResolver::new(cluster, Requester::Writer(Timestamp::ZERO), deadline);
         let mut as_of = holder.start.max(*for_update);
         if !reserved.contains(&key) {
             keys.push(key.clone());

@@ -81,7 +81,7 @@ impl TransactionScan {
         loop {
             self.pages.context = resolver.context(&cluster);
             let deadline = resolver.deadline;
-            cluster.driver.go_on(&mut self.pages, deadline).await?;
+            cluster.driver.visit_next(&mut self.pages, deadline).await?;
             let answer = std::mem::take(&mut self.pages.answer);
             if let Some(error) = answer.error {
                 // Most likely the page was too long.
@@ -159,7 +159,7 @@ impl Visit for Pages {
         if answer.error.is_none() && pairs.iter().all(|pair| pair.error.is_none()) {
             match pairs.last() {
                 Some(last) if pairs.len() >= self.limit() as usize => {
-                    self.walk.go_on_from(match self.direction {
+                    self.walk.resume_from(match self.direction {
                         Direction::Forward => successor(&last.key),
                         Direction::Reverse => last.key.clone(),
                     });

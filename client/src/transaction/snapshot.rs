@@ -7,7 +7,7 @@ use tinykv_keys::check_key;
 use tinykv_proto::kvrpcpb;
 
 use super::cluster::Cluster;
-use super::fate::Asker;
+use super::fate::Requester;
 use super::lock_resolver::{LockResolver, only_locks};
 use super::scan::TransactionScan;
 use super::{Timestamp, TransactionError};
@@ -117,8 +117,8 @@ impl Snapshot {
 
     /// Creates the lock resolver for a read that starts now.
     pub(crate) fn resolver(&self) -> LockResolver {
-        let asker = Asker::Reader(self.version);
-        LockResolver::new(&self.cluster, asker, self.cluster.deadline())
+        let requester = Requester::Reader(self.version);
+        LockResolver::new(&self.cluster, requester, self.cluster.deadline())
     }
 
     /// Resolves or waits for the locks that a read encountered.

@@ -69,7 +69,7 @@ proptest! {
             let cut_short = there.len() > *limit;
             there.truncate(*limit);
             match there.last() {
-                Some(last) if cut_short => walk.go_on_from(match direction {
+                Some(last) if cut_short => walk.resume_from(match direction {
                     Direction::Forward => successor(last),
                     Direction::Reverse => bytes(last),
                 }),

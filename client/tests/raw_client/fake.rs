@@ -5,8 +5,8 @@
 //! for a store's next requests. A [`Wire`] between client and server can be cut, silenced or
 //! closed, so connection failures are real.
 
-mod own;
 mod pd;
+mod store;
 mod stream;
 mod tikv;
 mod wire;

@@ -72,13 +72,13 @@ struct Known {
     incarnations: BTreeMap<u64, u64>,
     /// The group from the join response. Absent for a founding member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    joined: Option<Told>,
+    joined: Option<JoinRecord>,
 }
 
 /// The stored form of the group that a member joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Told {
+struct JoinRecord {
     group: u64,
     own: (u64, String, String),
     members: Vec<(u64, String, String)>,
@@ -102,10 +102,10 @@ impl Known {
     }
 }
 
-impl Told {
-    fn of(joined: &Joined) -> Told {
+impl JoinRecord {
+    fn of(joined: &Joined) -> JoinRecord {
         let told = |it: &FirstMember| (it.id.0, it.name.clone(), it.address.clone());
-        Told {
+        JoinRecord {
             group: joined.group,
             own: told(&joined.own),
             members: joined.members.iter().map(told).collect(),
@@ -200,7 +200,7 @@ impl KnownMembers {
 
     /// Returns the group that this member joined, or `None` for a founding member.
     pub(crate) fn joined(&self) -> Option<Joined> {
-        self.known.lock().joined.as_ref().map(Told::read)
+        self.known.lock().joined.as_ref().map(JoinRecord::read)
     }
 
     /// Persists the group that this member joins and the incarnations of its members.
@@ -213,7 +213,7 @@ impl KnownMembers {
         incarnations: BTreeMap<PeerId, u64>,
     ) -> io::Result<()> {
         self.change(|known| {
-            known.joined = Some(Told::of(joined));
+            known.joined = Some(JoinRecord::of(joined));
             known.meet(incarnations);
         })
     }

@@ -129,7 +129,7 @@ impl Platform for NodePlatform {
     }
 
     fn confirm_start(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.record.on_let_in())
+        Box::pin(self.record.on_admitted())
     }
 
     fn prepare_for(&self, wanted: u32) -> BoxFuture<'_, Knowledge> {

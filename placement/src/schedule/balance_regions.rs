@@ -34,12 +34,12 @@ const MOVES_MAX: usize = 4;
 /// Plans at most `room` moves, skipping the regions in `planned`.
 pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let repairs = planned.iter().map(|decision| decision.reason.rule);
-    let under_way = cluster
+    let in_progress = cluster
         .view
         .operators
         .values()
         .map(|operator| operator.reason.rule);
-    if repairs.chain(under_way).any(Rule::is_repair) {
+    if repairs.chain(in_progress).any(Rule::is_repair) {
         return Vec::new();
     }
     let mut balancer = Balancer::new(cluster, planned);

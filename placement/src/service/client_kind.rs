@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use parking_lot::Mutex;
-use tinykv_keys::{Asker, memcomparable};
-use tinykv_proto::{ASKER_ENCODED, ASKER_METADATA, ASKER_RAW, pdpb};
+use tinykv_keys::{KeyView, memcomparable};
+use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_METADATA, KEY_VIEW_RAW, pdpb};
 use tonic::Request;
 
 /// Maximum number of raw connections tracked. At the limit, the least recently used is evicted.
@@ -35,16 +35,16 @@ struct Remembered {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     /// The kind that the client states in its metadata.
-    named: Option<Asker>,
+    named: Option<KeyView>,
     address: Option<SocketAddr>,
 }
 
 impl Caller {
     pub(super) fn of<T>(request: &Request<T>) -> Caller {
-        let metadata = request.metadata().get(ASKER_METADATA);
+        let metadata = request.metadata().get(KEY_VIEW_METADATA);
         let named = match metadata.and_then(|value| value.to_str().ok()) {
-            Some(ASKER_RAW) => Some(Asker::Raw),
-            Some(ASKER_ENCODED) => Some(Asker::Encoded),
+            Some(KEY_VIEW_RAW) => Some(KeyView::Raw),
+            Some(KEY_VIEW_ENCODED) => Some(KeyView::Encoded),
             _ => None,
         };
         Caller {
@@ -62,23 +62,27 @@ impl ClientKinds {
         caller: Caller,
         header: Option<&pdpb::RequestHeader>,
         key: Option<&[u8]>,
-    ) -> Asker {
+    ) -> KeyView {
         match caller.named {
-            Some(asker) => asker,
-            None if header.is_some_and(|header| header.sender_incarnation != 0) => Asker::Stored,
+            Some(key_view) => key_view,
+            None if header.is_some_and(|header| header.sender_incarnation != 0) => KeyView::Stored,
             None => self.guess(caller.address, key),
         }
     }
 
-    fn guess(&self, connection: Option<SocketAddr>, key: Option<&[u8]>) -> Asker {
+    fn guess(&self, connection: Option<SocketAddr>, key: Option<&[u8]>) -> KeyView {
         let raw_key = key.is_some_and(|key| !memcomparable::is_encoding(key));
         let Some(connection) = connection else {
-            return if raw_key { Asker::Raw } else { Asker::Encoded };
+            return if raw_key {
+                KeyView::Raw
+            } else {
+                KeyView::Encoded
+            };
         };
         let mut raw = self.raw.lock();
         raw.count += 1;
         if !raw_key && !raw.last_heard.contains_key(&connection) {
-            return Asker::Encoded;
+            return KeyView::Encoded;
         }
         let count = raw.count;
         raw.last_heard.insert(connection, count);
@@ -88,7 +92,7 @@ impl ClientKinds {
                 raw.last_heard.remove(&oldest);
             }
         }
-        Asker::Raw
+        KeyView::Raw
     }
 }
 
@@ -104,14 +108,14 @@ mod tests {
     fn a_connection_stays_raw_once_it_has_asked_so() {
         let kinds = ClientKinds::default();
         let encoded = memcomparable::encode(b"k");
-        assert_eq!(kinds.guess(connection(1), Some(&encoded)), Asker::Encoded);
-        assert_eq!(kinds.guess(connection(1), Some(b"plain")), Asker::Raw);
-        assert_eq!(kinds.guess(connection(1), Some(&encoded)), Asker::Raw);
-        assert_eq!(kinds.guess(connection(1), None), Asker::Raw);
-        assert_eq!(kinds.guess(connection(2), None), Asker::Encoded);
-        assert_eq!(kinds.guess(connection(2), Some(b"")), Asker::Raw);
-        assert_eq!(kinds.guess(None, Some(b"plain")), Asker::Raw);
-        assert_eq!(kinds.guess(None, Some(&encoded)), Asker::Encoded);
+        assert_eq!(kinds.guess(connection(1), Some(&encoded)), KeyView::Encoded);
+        assert_eq!(kinds.guess(connection(1), Some(b"plain")), KeyView::Raw);
+        assert_eq!(kinds.guess(connection(1), Some(&encoded)), KeyView::Raw);
+        assert_eq!(kinds.guess(connection(1), None), KeyView::Raw);
+        assert_eq!(kinds.guess(connection(2), None), KeyView::Encoded);
+        assert_eq!(kinds.guess(connection(2), Some(b"")), KeyView::Raw);
+        assert_eq!(kinds.guess(None, Some(b"plain")), KeyView::Raw);
+        assert_eq!(kinds.guess(None, Some(&encoded)), KeyView::Encoded);
     }
 
     #[test]
@@ -124,11 +128,14 @@ mod tests {
         };
         assert_eq!(
             kinds.of(Caller::of(&request), Some(&store), Some(b"")),
-            Asker::Stored
+            KeyView::Stored
         );
-        for (said, expected) in [(ASKER_RAW, Asker::Raw), (ASKER_ENCODED, Asker::Encoded)] {
+        for (said, expected) in [
+            (KEY_VIEW_RAW, KeyView::Raw),
+            (KEY_VIEW_ENCODED, KeyView::Encoded),
+        ] {
             let value = said.parse().expect("ascii");
-            request.metadata_mut().insert(ASKER_METADATA, value);
+            request.metadata_mut().insert(KEY_VIEW_METADATA, value);
             assert_eq!(kinds.of(Caller::of(&request), Some(&store), None), expected);
         }
     }
@@ -142,6 +149,6 @@ mod tests {
         }
         assert_eq!(kinds.raw.lock().last_heard.len(), CONNECTIONS_MAX);
         let first = Some(SocketAddr::from(([0, 0, 0, 0], 1)));
-        assert_eq!(kinds.guess(first, None), Asker::Encoded);
+        assert_eq!(kinds.guess(first, None), KeyView::Encoded);
     }
 }

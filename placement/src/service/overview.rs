@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::placement;
 use tonic::{Request, Response, Status};
@@ -293,7 +293,7 @@ fn list_regions(
             let known = now_known(&region.id);
             let flow = known.map(|known| known.flow.at(now)).unwrap_or_default();
             placement::RegionStatus {
-                region: region_to_proto(region, Asker::Stored),
+                region: region_to_proto(region, KeyView::Stored),
                 leader: known.and_then(|known| known.leader).map(peer_to_proto),
                 down_peers: known.map(down_to_proto).unwrap_or_default(),
                 pending_peers: known.map(pending_to_proto).unwrap_or_default(),

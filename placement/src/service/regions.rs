@@ -6,7 +6,7 @@ mod scan;
 
 use std::time::Duration;
 
-use tinykv_keys::{Asker, Bounds};
+use tinykv_keys::{Bounds, KeyView};
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::GroupId;
@@ -52,9 +52,9 @@ impl Located {
 }
 
 /// Returns the region that contains `key`, in the client's key encoding.
-fn containing<'a>(routes: &'a Routes, key: &[u8], asker: Asker) -> Option<&'a Region> {
+fn containing<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
     let contains =
-        |region: &&Region| Bounds::new(&region.start, &region.end).contains_as(asker, key);
+        |region: &&Region| Bounds::new(&region.start, &region.end).contains_as(key_view, key);
     let candidate = routes.at(key);
     // A raw key that equals an encoded bound sorts before that bound.
     candidate
@@ -64,10 +64,10 @@ fn containing<'a>(routes: &'a Routes, key: &[u8], asker: Asker) -> Option<&'a Re
 
 /// Returns the region before the one that contains `key`, skipping regions that are empty in the
 /// client's key encoding.
-fn preceding<'a>(routes: &'a Routes, key: &[u8], asker: Asker) -> Option<&'a Region> {
-    let mut region = routes.before(&containing(routes, key, asker)?.start)?;
+fn preceding<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
+    let mut region = routes.before(&containing(routes, key, key_view)?.start)?;
     while Bounds::new(&region.start, &region.end)
-        .seen_by(asker)
+        .seen_by(key_view)
         .is_none()
     {
         region = routes.before(&region.start)?;
@@ -94,7 +94,7 @@ impl Service {
         caller: Caller,
         header: Option<&pdpb::RequestHeader>,
         key: Option<&[u8]>,
-    ) -> Asker {
+    ) -> KeyView {
         self.shared.client_kinds.of(caller, header, key)
     }
 
@@ -106,18 +106,18 @@ impl Service {
         let caller = Caller::of(&request);
         let message = request.into_inner();
         let key = message.region_key;
-        let asker = self.view_of(caller, message.header.as_ref(), Some(&key));
+        let key_view = self.view_of(caller, message.header.as_ref(), Some(&key));
         check_key(&key)?;
         let find = |state: &State| {
             let found = match direction {
-                Direction::Here => containing(state.routes(), &key, asker),
-                Direction::Before => preceding(state.routes(), &key, asker),
+                Direction::Here => containing(state.routes(), &key, key_view),
+                Direction::Before => preceding(state.routes(), &key, key_view),
             };
             found.cloned()
         };
         // The first region never has a predecessor, so do not wait for one.
         let must_exist = direction == Direction::Here;
-        self.locate(message.header.as_ref(), asker, find, must_exist)
+        self.locate(message.header.as_ref(), key_view, find, must_exist)
             .await
     }
 
@@ -127,10 +127,10 @@ impl Service {
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
         let caller = Caller::of(&request);
         let message = request.into_inner();
-        let asker = self.view_of(caller, message.header.as_ref(), None);
+        let key_view = self.view_of(caller, message.header.as_ref(), None);
         let id = GroupId(message.region_id);
         let find = |state: &State| state.routes().region(id).cloned();
-        self.locate(message.header.as_ref(), asker, find, false)
+        self.locate(message.header.as_ref(), key_view, find, false)
             .await
     }
 
@@ -139,7 +139,7 @@ impl Service {
     async fn locate(
         &self,
         header: Option<&pdpb::RequestHeader>,
-        asker: Asker,
+        key_view: KeyView,
         find: impl Fn(&State) -> Option<Region> + Send + Sync,
         must_exist: bool,
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
@@ -179,7 +179,7 @@ impl Service {
         if !self.group().holds_lease(leadership.term) {
             return Err(Status::unavailable(NEW_LEADER));
         }
-        Ok(Response::new(answer(header, located, asker)))
+        Ok(Response::new(answer(header, located, key_view)))
     }
 
     fn look(
@@ -220,10 +220,10 @@ impl Service {
 fn answer(
     header: pdpb::ResponseHeader,
     located: Option<Located>,
-    asker: Asker,
+    key_view: KeyView,
 ) -> pdpb::GetRegionResponse {
     let seen = located.and_then(|located| {
-        let seen = region_to_proto(&located.region, asker)?;
+        let seen = region_to_proto(&located.region, key_view)?;
         Some(located.into_proto(seen))
     });
     let found = seen.unwrap_or_default();

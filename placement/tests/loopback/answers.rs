@@ -4,7 +4,7 @@ use tinykv_keys::memcomparable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::keyspacepb::keyspace_client::KeyspaceClient;
 use tinykv_proto::pdpb::{self, ErrorType};
-use tinykv_proto::{ASKER_METADATA, ASKER_RAW, keyspacepb};
+use tinykv_proto::{KEY_VIEW_METADATA, KEY_VIEW_RAW, keyspacepb};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Code, Request};
 
@@ -219,8 +219,8 @@ async fn each_asker_sees_bounds_it_can_read() {
 
     // Ours says which it is; a region before, and none before the first.
     let mut ours = Request::new(request);
-    let raw_value = ASKER_RAW.parse().expect("ascii");
-    ours.metadata_mut().insert(ASKER_METADATA, raw_value);
+    let raw_value = KEY_VIEW_RAW.parse().expect("ascii");
+    ours.metadata_mut().insert(KEY_VIEW_METADATA, raw_value);
     let before = encoded
         .get_prev_region(ours)
         .await

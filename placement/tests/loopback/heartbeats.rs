@@ -134,7 +134,7 @@ struct Obedient {
 }
 
 impl Obedient {
-    async fn carry_out(&mut self, order: pdpb::RegionHeartbeatResponse) {
+    async fn execute(&mut self, order: pdpb::RegionHeartbeatResponse) {
         assert_eq!(error(order.header), None);
         let region = self
             .regions
@@ -211,7 +211,7 @@ impl Obedient {
             () = beats => unreachable!("it never ends"),
         };
         let order = order.expect("no error").expect("open");
-        self.carry_out(order).await;
+        self.execute(order).await;
     }
 }
 

@@ -7,7 +7,7 @@ use crate::routing::RoutingKey;
 
 /// The kind of caller, which determines its view of a boundary (see the crate's docs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asker {
+pub enum KeyView {
     /// The system itself, which sees bounds as they are stored.
     Stored,
     /// A client that decodes bounds, and sees *up(x)*.
@@ -83,24 +83,24 @@ impl<'a> Bounds<'a> {
 
     /// Returns whether the range contains a key in the form that this kind of caller sends to
     /// placement: plain from a raw client, encoded from one that decodes bounds.
-    pub fn contains_as(&self, asker: Asker, key: &[u8]) -> bool {
-        match asker {
-            Asker::Stored | Asker::Encoded => self.contains(key),
-            Asker::Raw => self.contains_raw(key),
+    pub fn contains_as(&self, key_view: KeyView, key: &[u8]) -> bool {
+        match key_view {
+            KeyView::Stored | KeyView::Encoded => self.contains(key),
+            KeyView::Raw => self.contains_raw(key),
         }
     }
 
     /// Returns the bounds in a caller's view, or `None` if the range is empty in that view.
-    pub fn seen_by(&self, asker: Asker) -> Option<OwnedBounds> {
+    pub fn seen_by(&self, key_view: KeyView) -> Option<OwnedBounds> {
         let seen = OwnedBounds {
-            start: see(asker, self.start),
-            end: see(asker, self.end),
+            start: see(key_view, self.start),
+            end: see(key_view, self.end),
         };
         // No encoding sorts below that of the empty key, so the emptiness check treats an unbounded
         // start as that encoding.
-        let first = match asker {
-            Asker::Encoded if self.start.is_empty() => &memcomparable::encode(&[]),
-            Asker::Encoded | Asker::Raw | Asker::Stored => &seen.start,
+        let first = match key_view {
+            KeyView::Encoded if self.start.is_empty() => &memcomparable::encode(&[]),
+            KeyView::Encoded | KeyView::Raw | KeyView::Stored => &seen.start,
         };
         (!Bounds::new(first, &seen.end).is_empty()).then_some(seen)
     }
@@ -169,13 +169,13 @@ impl fmt::Debug for Bounds<'_> {
 }
 
 /// Converts one boundary into a caller's view.
-fn see(asker: Asker, boundary: &[u8]) -> Vec<u8> {
+fn see(key_view: KeyView, boundary: &[u8]) -> Vec<u8> {
     if boundary.is_empty() {
         return Vec::new();
     }
-    match asker {
-        Asker::Stored => boundary.to_vec(),
-        Asker::Encoded => memcomparable::ceiling(boundary),
-        Asker::Raw => RoutingKey::cut_before_raw(boundary).into_bytes(),
+    match key_view {
+        KeyView::Stored => boundary.to_vec(),
+        KeyView::Encoded => memcomparable::ceiling(boundary),
+        KeyView::Raw => RoutingKey::cut_before_raw(boundary).into_bytes(),
     }
 }

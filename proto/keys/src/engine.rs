@@ -28,7 +28,7 @@
 
 mod transactional;
 
-use crate::bounds::{Asker, Bounds, OwnedBounds};
+use crate::bounds::{Bounds, KeyView, OwnedBounds};
 use crate::memcomparable;
 use crate::routing::RoutingKey;
 
@@ -191,10 +191,10 @@ pub fn region_meta_range(region_id: u64) -> EngineRange {
 pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     let seen = match kind {
         Kind::Meta => return None,
-        Kind::Raw | Kind::RawLock | Kind::RawRecord => bounds.seen_by(Asker::Raw)?,
-        Kind::Past | Kind::Body | Kind::Gone => bounds.seen_by(Asker::Encoded)?,
+        Kind::Raw | Kind::RawLock | Kind::RawRecord => bounds.seen_by(KeyView::Raw)?,
+        Kind::Past | Kind::Body | Kind::Gone => bounds.seen_by(KeyView::Encoded)?,
         Kind::KeyspaceRaw | Kind::Lock | Kind::Newest => {
-            let OwnedBounds { start, end } = bounds.seen_by(Asker::Encoded)?;
+            let OwnedBounds { start, end } = bounds.seen_by(KeyView::Encoded)?;
             OwnedBounds {
                 start: decode_bound(&start),
                 end: decode_bound(&end),

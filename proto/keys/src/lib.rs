@@ -36,7 +36,12 @@ mod edges;
 pub mod engine;
 mod limits;
 
-pub use bounds::{Asker, Bounds, OwnedBounds};
+pub use bounds::{Bounds, KeyView, OwnedBounds};
+
+// The former name. The variants of an enum cannot be imported through a type alias.
+#[doc(hidden)]
+pub use bounds::KeyView as Asker;
+
 pub use edges::{bootstrap_edges, bootstrap_regions, edge_name, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
 pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};

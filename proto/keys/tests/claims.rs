@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tinykv_keys::engine::{self, Kind};
-use tinykv_keys::{Asker, Bounds, OwnedBounds, RoutingKey, memcomparable};
+use tinykv_keys::{Bounds, KeyView, OwnedBounds, RoutingKey, memcomparable};
 
 /// Bytes that meet each other often: few values, those that markers and padding are made of.
 fn dense_bytes() -> impl Strategy<Value = Vec<u8>> + Clone {
@@ -146,13 +146,13 @@ proptest! {
     fn up_keeps_the_set_of_encoded_keys(range in bounds(), key in point()) {
         let key = up(&key);
         let stored = range.as_bounds().contains(&key);
-        let seen = range.as_bounds().seen_by(Asker::Encoded);
+        let seen = range.as_bounds().seen_by(KeyView::Encoded);
         prop_assert_eq!(stored, seen.is_some_and(|seen| seen.as_bounds().contains(&key)));
     }
 
     #[test]
     fn bounds_shown_to_decoders_decode(range in bounds()) {
-        if let Some(seen) = range.as_bounds().seen_by(Asker::Encoded) {
+        if let Some(seen) = range.as_bounds().seen_by(KeyView::Encoded) {
             for bound in [&seen.start, &seen.end] {
                 prop_assert!(bound.is_empty() || memcomparable::is_encoding(bound));
             }
@@ -161,20 +161,20 @@ proptest! {
 
     #[test]
     fn bounds_shown_to_raw_askers_are_no_encodings(range in bounds()) {
-        if let Some(seen) = range.as_bounds().seen_by(Asker::Raw) {
+        if let Some(seen) = range.as_bounds().seen_by(KeyView::Raw) {
             prop_assert!(!memcomparable::is_encoding(&seen.start));
             prop_assert!(!memcomparable::is_encoding(&seen.end));
         }
     }
 
     #[test]
-    fn empty_bounds_stay_empty(range in bounds(), asker in asker()) {
-        if let Some(seen) = range.as_bounds().seen_by(asker) {
+    fn empty_bounds_stay_empty(range in bounds(), key_view in key_view()) {
+        if let Some(seen) = range.as_bounds().seen_by(key_view) {
             prop_assert_eq!(seen.start.is_empty(), range.start.is_empty());
             prop_assert_eq!(seen.end.is_empty(), range.end.is_empty());
         }
         let all = OwnedBounds { start: Vec::new(), end: Vec::new() };
-        prop_assert_eq!(Bounds::ALL.seen_by(asker), Some(all));
+        prop_assert_eq!(Bounds::ALL.seen_by(key_view), Some(all));
     }
 
     #[test]
@@ -182,7 +182,7 @@ proptest! {
         let (start, end) = (raw(&range.start), raw(&range.end));
         let expected = start <= key && (end.is_empty() || key < end);
         prop_assert_eq!(range.as_bounds().contains_raw(&key), expected);
-        let seen = range.as_bounds().seen_by(Asker::Raw);
+        let seen = range.as_bounds().seen_by(KeyView::Raw);
         prop_assert_eq!(seen.is_some_and(|seen| seen.as_bounds().contains(&key)), expected);
     }
 
@@ -200,9 +200,9 @@ proptest! {
         prop_assert_eq!(holders(&|region| region.contains_encoded(&key)), 1);
         // The same property, checked on the bounds that clients see.
         let encoding = memcomparable::encode(&key);
-        for (asker, key) in [(Asker::Raw, &key), (Asker::Encoded, &encoding)] {
+        for (key_view, key) in [(KeyView::Raw, &key), (KeyView::Encoded, &encoding)] {
             let seen = holders(&|region| {
-                region.seen_by(asker).is_some_and(|seen| seen.as_bounds().contains(key))
+                region.seen_by(key_view).is_some_and(|seen| seen.as_bounds().contains(key))
             });
             prop_assert_eq!(seen, 1);
         }
@@ -314,6 +314,10 @@ proptest! {
     }
 }
 
-fn asker() -> impl Strategy<Value = Asker> {
-    prop_oneof![Just(Asker::Stored), Just(Asker::Encoded), Just(Asker::Raw)]
+fn key_view() -> impl Strategy<Value = KeyView> {
+    prop_oneof![
+        Just(KeyView::Stored),
+        Just(KeyView::Encoded),
+        Just(KeyView::Raw)
+    ]
 }

@@ -2,7 +2,7 @@
 
 use tinykv_keys::engine::{self, Kind, RegionMeta};
 use tinykv_keys::{
-    Asker, Bounds, KEY_BYTES_MAX, KeyspaceMode, LimitError, RoutingKey, VALUE_BYTES_MAX,
+    Bounds, KEY_BYTES_MAX, KeyView, KeyspaceMode, LimitError, RoutingKey, VALUE_BYTES_MAX,
     bootstrap_edges, bootstrap_regions, check_key, check_value, is_bootstrap_edge, keyspace_prefix,
     memcomparable, prefixed_key,
 };
@@ -67,8 +67,8 @@ fn bootstrap_regions_tile_the_space_at_the_edges() {
 #[test]
 fn bootstrap_regions_are_seen_by_everybody() {
     for region in bootstrap_regions() {
-        for asker in [Asker::Stored, Asker::Encoded, Asker::Raw] {
-            assert!(region.as_bounds().seen_by(asker).is_some());
+        for key_view in [KeyView::Stored, KeyView::Encoded, KeyView::Raw] {
+            assert!(region.as_bounds().seen_by(key_view).is_some());
         }
     }
 }
@@ -76,10 +76,10 @@ fn bootstrap_regions_are_seen_by_everybody() {
 #[test]
 fn a_region_without_any_encoding_is_empty_for_decoders() {
     let bounds = Bounds::new(b"", b"\0");
-    assert_eq!(bounds.seen_by(Asker::Encoded), None);
+    assert_eq!(bounds.seen_by(KeyView::Encoded), None);
     let between = Bounds::new(b"k1", b"k1\0");
     assert_eq!(
-        between.seen_by(Asker::Encoded),
+        between.seen_by(KeyView::Encoded),
         None,
         "both are seen as the encoding of k1"
     );
@@ -91,7 +91,7 @@ fn a_region_without_any_encoding_is_empty_for_decoders() {
 fn a_region_between_an_encoding_and_its_successor_is_empty_for_raw_askers() {
     let start = memcomparable::encode(b"k");
     let end = [&start[..], &[0]].concat();
-    assert_eq!(Bounds::new(&start, &end).seen_by(Asker::Raw), None);
+    assert_eq!(Bounds::new(&start, &end).seen_by(KeyView::Raw), None);
 }
 
 #[test]

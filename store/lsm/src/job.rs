@@ -285,8 +285,8 @@ fn begin(
         .iter()
         .copied()
         .fold(state.unflushed_from(), u64::min);
-    let under_way: u64 = jobs.busy.values().map(|busy| busy.output_bytes).sum();
-    let room = room.saturating_sub(under_way);
+    let in_progress: u64 = jobs.busy.values().map(|busy| busy.output_bytes).sum();
+    let room = room.saturating_sub(in_progress);
     let choice = pick(inner, &version, &jobs.busy_list(), room, pending_from)?;
     let claim = jobs.claim(inner, choice.busy());
     let compaction = Arc::new(Compaction::new(choice, version, claim));

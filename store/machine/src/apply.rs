@@ -174,7 +174,7 @@ impl StateMachine for StoreMachine {
         }
         match operation {
             Operation::Locking(ref command) => {
-                return match locking::carry_out(region, command, now, context) {
+                return match locking::execute(region, command, now, context) {
                     Ok(answer) => Ok(Reply::Locking(answer)),
                     Err(obstacle) => obstacle.reply(operation),
                 };
@@ -211,10 +211,10 @@ impl StateMachine for StoreMachine {
             Operation::Steps(list) => {
                 return steps::apply(list, now, context);
             }
-            Operation::Percolator(command) => return percolator::carry_out(&command, context),
+            Operation::Percolator(command) => return percolator::execute(&command, context),
             Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
-            Operation::Ingest(tables) => return ingest::carry_out(tables, now, context),
-            Operation::IngestNew(tables) => return ingest::carry_out_if_new(tables, now, context),
+            Operation::Ingest(tables) => return ingest::execute(tables, now, context),
+            Operation::IngestNew(tables) => return ingest::execute_if_new(tables, now, context),
             Operation::Destroy { start, end } => {
                 for range in space::transactional(region, &start, &end) {
                     context.delete_range(range);

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use tinykv_keys::engine::{self, EngineRange, Kind, RegionMeta};
-use tinykv_keys::{Asker, Bounds, memcomparable};
+use tinykv_keys::{Bounds, KeyView, memcomparable};
 use tinykv_raft::GroupId;
 use tinykv_replica::{KeyRange, Region};
 
@@ -26,10 +26,10 @@ pub enum Space {
 
 impl Space {
     /// Returns the form in which clients of this space see region bounds.
-    pub fn asker(self) -> Asker {
+    pub fn key_view(self) -> KeyView {
         match self {
-            Space::Plain => Asker::Raw,
-            Space::Keyspace => Asker::Encoded,
+            Space::Plain => KeyView::Raw,
+            Space::Keyspace => KeyView::Encoded,
         }
     }
 

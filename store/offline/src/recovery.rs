@@ -136,7 +136,7 @@ impl Recovery {
     /// # Errors
     /// Fails if a directory has changed since planning, or cannot be written. Completed steps
     /// remain in effect, and a new plan finishes the recovery.
-    pub fn carry_out(&self) -> Result<(), Failure> {
+    pub fn execute(&self) -> Result<(), Failure> {
         let mut by_dir: BTreeMap<&Path, Vec<&Continued>> = BTreeMap::new();
         for continued in &self.continued {
             by_dir.entry(&continued.dir).or_default().push(continued);

@@ -114,7 +114,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     fn run(&mut self, recovered: Effects<Reply>) -> Result<(), EngineError> {
-        self.carry_out(recovered)?;
+        self.execute(recovered)?;
         let (mut idle_ticks, mut before) = (0, self.engine.lsm().snapshot().sequence());
         loop {
             if self.inbox.is_empty() {
@@ -130,14 +130,14 @@ impl Replay<'_> {
             let reader = LsmReader::new(self.engine.lsm(), &|_, _| false);
             let shard = &mut self.shard;
             let effects = shard.run_once(&mut self.inbox, Duration::ZERO, &reader);
-            self.carry_out(effects)?;
+            self.execute(effects)?;
         }
     }
 
     /// Executes the shard's effects, except that messages are dropped and the data of removed peers
     /// is kept.
-    fn carry_out(&mut self, effects: Effects<Reply>) -> Result<(), EngineError> {
-        effects.carry_out(|effect| {
+    fn execute(&mut self, effects: Effects<Reply>) -> Result<(), EngineError> {
+        effects.execute(|effect| {
             match effect {
                 Effect::Write(batch) => drop(self.engine.write(&batch)?),
                 Effect::ReportDamage(group, _, error) => {

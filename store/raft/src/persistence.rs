@@ -11,7 +11,7 @@ pub(crate) struct Persistence {
     /// The number of the last Ready.
     last_number: ReadyNumber,
     /// Writes in flight, oldest first.
-    under_way: VecDeque<Write>,
+    in_progress: VecDeque<Write>,
     /// The hard state last passed to the driver.
     handed: HardState,
     /// The last index passed to the driver for writing.
@@ -37,7 +37,7 @@ impl Persistence {
     pub(crate) fn new(hard_state: HardState, last: LogIndex) -> Persistence {
         Persistence {
             last_number: ReadyNumber(0),
-            under_way: VecDeque::new(),
+            in_progress: VecDeque::new(),
             handed: hard_state,
             written: last,
             durable: last,
@@ -62,7 +62,7 @@ impl Persistence {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_progress.is_empty()
     }
 
     pub(crate) fn next_number(&mut self) -> ReadyNumber {
@@ -75,7 +75,7 @@ impl Persistence {
         self.handed = hard_state;
         self.written = upto;
         let vote = (hard_state.term, hard_state.vote);
-        self.under_way.push_back(Write { number, upto, vote });
+        self.in_progress.push_back(Write { number, upto, vote });
     }
 
     /// Records that all writes up to `number` are durable.
@@ -86,11 +86,11 @@ impl Persistence {
             self.last_number
         );
         while self
-            .under_way
+            .in_progress
             .front()
             .is_some_and(|write| write.number <= number)
         {
-            let Some(write) = self.under_way.pop_front() else {
+            let Some(write) = self.in_progress.pop_front() else {
                 break;
             };
             self.durable = self.durable.max(write.upto);
@@ -103,7 +103,7 @@ impl Persistence {
     pub(crate) fn cut(&mut self, last: LogIndex) {
         self.written = self.written.min(last);
         self.durable = self.durable.min(last);
-        for write in &mut self.under_way {
+        for write in &mut self.in_progress {
             write.upto = write.upto.min(last);
         }
     }

@@ -5,11 +5,11 @@ use tinykv_client::{Error, RawClient, StepsError};
 use tinykv_command::steps::{Change, Step, StepList, StepsOutcome};
 
 use super::reply::Reply;
-use super::transact::{told, too_long};
+use super::transact::{steps_refused, too_long};
 
 /// Executes the steps in as few parts as the region boundaries allow. The parts run sequentially,
 /// and each is atomic.
-pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<StepsOutcome, Reply> {
+pub(super) async fn execute(client: &RawClient, steps: Vec<Step>) -> Result<StepsOutcome, Reply> {
     let mut outcomes = vec![None; steps.len()];
     let mut taken = 0;
     // A stack: the last part runs next.
@@ -35,9 +35,9 @@ pub(super) async fn carry_out(client: &RawClient, steps: Vec<Step>) -> Result<St
                 return Err(refused(taken, too_long()));
             }
             Err(error @ StepsError::Call(Error::Undetermined { .. })) => {
-                return Err(told(error));
+                return Err(steps_refused(error));
             }
-            Err(error) => return Err(refused(taken, told(error))),
+            Err(error) => return Err(refused(taken, steps_refused(error))),
         }
     }
     Ok(StepsOutcome::Done(outcomes.into_iter().flatten().collect()))

@@ -15,7 +15,7 @@ use super::command::Page;
 use super::glob;
 use super::perform::{Outcome, Stores, refused};
 use super::reply::Reply;
-use super::transact::told;
+use super::transact::steps_refused;
 
 /// Total key size at which a page ends early.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -80,7 +80,7 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
     {
         Ok(StepsOutcome::Done(outcomes)) => outcomes.into_iter().flatten().next(),
         Ok(StepsOutcome::Unexpected | StepsOutcome::TooLong) => None,
-        Err(error) => return Err(told(error)),
+        Err(error) => return Err(steps_refused(error)),
     };
     let key = found.and_then(|outcome| outcome.previous);
     key.map(|value| value.payload).ok_or_else(|| {

@@ -165,12 +165,12 @@ impl Splitter {
 
     /// Returns the memory held for the incomplete command.
     pub(super) fn held(&self) -> usize {
-        let under_way = match &self.state {
+        let in_progress = match &self.state {
             State::Argument { data, .. } => data.capacity(),
             _ => 0,
         };
         let list = self.arguments.capacity() * size_of::<Bytes>();
-        self.finished + under_way + self.line.capacity() + list
+        self.finished + in_progress + self.line.capacity() + list
     }
 
     fn step(&mut self, input: &mut &[u8]) -> Result<Option<Vec<Bytes>>, ProtocolError> {

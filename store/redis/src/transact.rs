@@ -37,7 +37,7 @@ impl fmt::Display for Multi {
 
 /// Executes a single command as a transaction.
 pub(super) async fn one(client: &RawClient, transaction: StepList, form: Form) -> Outcome {
-    match carry_out(client, transaction).await? {
+    match run_steps(client, transaction).await? {
         StepsOutcome::Done(outcomes) => Ok(form.reply(&outcomes)),
         StepsOutcome::Unexpected => Ok(Reply::Integer(0)),
         StepsOutcome::TooLong => Err(too_long()),
@@ -69,7 +69,7 @@ async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Rep
             change: Change::Read,
             returns_payload: true,
         });
-        let value = match carry_out(client, look).await? {
+        let value = match run_steps(client, look).await? {
             StepsOutcome::Done(outcomes) => outcomes.into_iter().flatten().next(),
             StepsOutcome::Unexpected | StepsOutcome::TooLong => None,
         };
@@ -119,8 +119,8 @@ pub(super) async fn execute(
     let done = match multi {
         // Watched keys require a single transaction, which compares them atomically with the
         // writes.
-        Multi::ByRegion if expected.is_empty() => parts::carry_out(client, steps).await?,
-        _ => carry_out(client, StepList { expected, steps }).await?,
+        Multi::ByRegion if expected.is_empty() => parts::execute(client, steps).await?,
+        _ => run_steps(client, StepList { expected, steps }).await?,
     };
     let outcomes = match done {
         StepsOutcome::Done(outcomes) => outcomes,
@@ -140,11 +140,11 @@ pub(super) async fn execute(
 }
 
 /// Executes a transaction atomically, across any number of regions.
-async fn carry_out(client: &RawClient, transaction: StepList) -> Result<StepsOutcome, Reply> {
+async fn run_steps(client: &RawClient, transaction: StepList) -> Result<StepsOutcome, Reply> {
     client
         .steps(transaction, Scope::AnyRegions)
         .await
-        .map_err(told)
+        .map_err(steps_refused)
 }
 
 pub(super) fn too_long() -> Reply {
@@ -154,7 +154,7 @@ pub(super) fn too_long() -> Reply {
     ))
 }
 
-pub(super) fn told(error: StepsError) -> Reply {
+pub(super) fn steps_refused(error: StepsError) -> Reply {
     match error {
         StepsError::Call(error) => refused(error),
         StepsError::Apart(keys) => {

@@ -1,5 +1,5 @@
 //! The order in which a run's effects are executed. Production threads, the simulator and tests all
-//! use the same order, because they all call [`Effects::carry_out`].
+//! use the same order, because they all call [`Effects::execute`].
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
@@ -66,7 +66,7 @@ pub enum Effect<R> {
 impl<R> Effects<R> {
     /// Passes every effect to `shell`, in the order required for safety. The next run may begin
     /// once all are done. An error is fatal for the process, and no later effect may be executed.
-    pub fn carry_out<E>(
+    pub fn execute<E>(
         mut self,
         mut shell: impl FnMut(Effect<R>) -> Result<(), E>,
     ) -> Result<(), E> {

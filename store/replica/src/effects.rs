@@ -13,7 +13,7 @@ use crate::machine::{KeyRange, Observation, ReadError, Write};
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
-/// The work produced by [`crate::Shard::run_once`], grouped by kind. [`Effects::carry_out`] defines
+/// The work produced by [`crate::Shard::run_once`], grouped by kind. [`Effects::execute`] defines
 /// the order of execution. Only peer messages may be lost.
 #[derive(Debug)]
 pub struct Effects<R> {

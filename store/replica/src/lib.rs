@@ -4,7 +4,7 @@
 //! Both stores and placement use it: a store runs thousands of groups through it, placement runs
 //! one. It does no I/O, reads no clock and generates no randomness. [`Shard::run_once`] takes the
 //! pending events ([`Event`]) and the time, and returns the work to do ([`Effects`]). The shell
-//! executes one [`Effect`] at a time, in the order given by [`Effects::carry_out`], and reports the
+//! executes one [`Effect`] at a time, in the order given by [`Effects::execute`], and reports the
 //! results as further events. The replicated application is a [`StateMachine`].
 //!
 //! # The write path

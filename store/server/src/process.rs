@@ -302,9 +302,9 @@ impl Store {
         if !founded.await? || !context.register(card).await? {
             return Ok(());
         }
-        context.cluster.record().on_let_in().await;
+        context.cluster.record().on_admitted().await;
         if self.was_damaged {
-            context.tell_new_peers().await?;
+            context.announce_new_peers().await?;
         }
         let split_size = self.settings.region_split_size.0;
         let thresholds = self.settings.load_thresholds();
@@ -461,7 +461,7 @@ fn health(cluster: Arc<ClusterState>, node: NodeHandle<StoreMachine>) -> impl Fn
         healthy,
         message: message.to_owned(),
     };
-    move || match (cluster.placement_hears(), node.is_out_of_space()) {
+    move || match (cluster.placement_responds(), node.is_out_of_space()) {
         (true, false) => answer(true, "serving"),
         (true, true) => answer(
             true,

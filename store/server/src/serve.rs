@@ -31,7 +31,7 @@ use activity::Activity;
 use admission::Admission;
 use prometheus_client::registry::Registry;
 use routing::{RegionError, Target, without_dead_leader};
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::read::Unanswered;
 use tinykv_process::memory::{Memory, Shares};
@@ -102,7 +102,7 @@ impl From<Refused> for Failed {
 }
 
 /// A failure as it appears in a response: an optional region error and an error text.
-pub struct Told {
+pub struct ErrorFields {
     pub(crate) region_error: Option<errorpb::Error>,
     pub(crate) text: String,
 }
@@ -136,18 +136,18 @@ impl Failed {
     /// An undetermined write sets both. Clients that know `undetermined_result` use that field.
     /// Other clients would retry a region error without a known field, but they show a text to
     /// their user instead of retrying.
-    pub(crate) fn tell(self, asker: Asker) -> Result<Told, Status> {
+    pub(crate) fn into_fields(self, key_view: KeyView) -> Result<ErrorFields, Status> {
         match self {
-            Failed::Region(error) => Ok(Told {
+            Failed::Region(error) => Ok(ErrorFields {
                 text: convert::text(&error),
-                region_error: Some(convert::error_to_proto(&error, asker)),
+                region_error: Some(convert::error_to_proto(&error, key_view)),
             }),
             Failed::Backup(tinykv_backup::Error::Outage(text)) => Err(Status::unavailable(text)),
-            Failed::Backup(error) => Ok(Told {
+            Failed::Backup(error) => Ok(ErrorFields {
                 region_error: None,
                 text: error.to_string(),
             }),
-            Failed::Refused(refused) => Ok(Told {
+            Failed::Refused(refused) => Ok(ErrorFields {
                 region_error: None,
                 text: refused.to_string(),
             }),

@@ -33,7 +33,7 @@ use self::task::{GoesOn, Span, Task};
 use super::workload::Wanted;
 
 pub(super) use self::fates::Fates;
-pub(super) use self::message::{Asked, Mark, Method, Packet, Told};
+pub(super) use self::message::{Answered, Asked, Mark, Method, Packet};
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -212,7 +212,7 @@ impl Client {
         &mut self,
         now: Duration,
         attempt: u64,
-        verdict: impl FnOnce(&Target, Method) -> Result<Told, Failure>,
+        verdict: impl FnOnce(&Target, Method) -> Result<Answered, Failure>,
     ) -> Next {
         let Some(open) = self.open.as_mut().filter(|_| attempt == self.attempt) else {
             return Next::Nothing;
@@ -237,7 +237,7 @@ impl Client {
     }
 
     /// Records a successful call and starts the task's next call, if any.
-    fn on_told(&mut self, now: Duration, target: &Target, told: Told) -> Next {
+    fn on_told(&mut self, now: Duration, target: &Target, told: Answered) -> Next {
         let Some((mut task, mut finished, span)) = self.close(now) else {
             return Next::Nothing;
         };

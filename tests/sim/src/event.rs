@@ -65,7 +65,7 @@ pub(super) enum SimEvent {
     /// A request arrives at a member of the placement group.
     Ask(Box<Asked>),
     /// A response or order from placement arrives at its recipient.
-    Told(Box<Told>),
+    PlacementResponse(Box<PlacementResponse>),
     /// A client requests timestamps.
     Draw { client: usize },
     /// The cluster bootstrap takes its next step.
@@ -98,7 +98,7 @@ pub(super) enum SimEvent {
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) to: StoreId,
-    pub(super) from: Asker,
+    pub(super) from: Caller,
     /// The sender's number for this call.
     pub(super) call: u64,
     pub(super) question: Question,
@@ -106,8 +106,8 @@ pub(super) struct Asked {
 
 /// A response or order from placement.
 #[derive(Debug)]
-pub(super) struct Told {
-    pub(super) to: Asker,
+pub(super) struct PlacementResponse {
+    pub(super) to: Caller,
     pub(super) by: StoreId,
     /// The number of the call being answered. Unused for orders.
     pub(super) call: u64,
@@ -116,7 +116,7 @@ pub(super) struct Told {
 
 /// The sender of a request to placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Asker {
+pub(super) enum Caller {
     /// A store, in one lifetime of its process.
     Store {
         /// The store's id.
@@ -139,13 +139,13 @@ pub(super) enum Asker {
     Operator,
 }
 
-impl Asker {
+impl Caller {
     fn address(self) -> u64 {
         match self {
-            Asker::Store { id, .. } | Asker::Member { id, .. } => id.0,
-            Asker::Newcomer(newcomer) => NEWCOMERS_FROM + newcomer as u64,
-            Asker::Client(client) => client_address(client),
-            Asker::Operator => OPERATOR_ADDRESS,
+            Caller::Store { id, .. } | Caller::Member { id, .. } => id.0,
+            Caller::Newcomer(newcomer) => NEWCOMERS_FROM + newcomer as u64,
+            Caller::Client(client) => client_address(client),
+            Caller::Operator => OPERATOR_ADDRESS,
         }
     }
 }
@@ -324,7 +324,7 @@ impl Context {
     }
 
     /// Sends a request to a member of the placement group. The network may drop it.
-    pub(super) fn ask(&mut self, from: Asker, to: StoreId, call: u64, question: Question) {
+    pub(super) fn ask(&mut self, from: Caller, to: StoreId, call: u64, question: Question) {
         let delays = self.network.send(from.address(), to.0, &mut self.random);
         if let Some(delay) = delays.first() {
             let asked = Asked {
@@ -338,16 +338,17 @@ impl Context {
     }
 
     /// Sends a response or order from a member of the placement group.
-    pub(super) fn tell(&mut self, by: StoreId, to: Asker, call: u64, reply: Reply) {
+    pub(super) fn tell(&mut self, by: StoreId, to: Caller, call: u64, reply: Reply) {
         let delays = self.network.send(by.0, to.address(), &mut self.random);
         if let Some(delay) = delays.first() {
-            let told = Told {
+            let told = PlacementResponse {
                 to,
                 by,
                 call,
                 reply: reply.over_the_wire(),
             };
-            self.schedule.after(*delay, SimEvent::Told(Box::new(told)));
+            self.schedule
+                .after(*delay, SimEvent::PlacementResponse(Box::new(told)));
         }
     }
 }

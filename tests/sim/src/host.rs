@@ -23,7 +23,7 @@ use tinykv_engine::{Engine, EngineError, EngineOptions, ErrorKind};
 use tinykv_env::{CrashMode, Prng, SimEnv, is_shortage};
 use tinykv_lsm::{Lsm, LsmError, LsmOptions};
 use tinykv_node::regions::directory::Directory;
-use tinykv_node::storage::fatal_errors::will_pass;
+use tinykv_node::storage::fatal_errors::is_resource_shortage;
 use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::{Destination, Roster};
 use tinykv_placement::core::MemberResolver;
@@ -287,7 +287,7 @@ impl<S: StateMachine> Host<S> {
         let first = Duration::from_millis(context.random.below(50));
         context.after(first, self.id, self.life, Work::Tick);
         context.after(first, self.id, self.life, Work::Maintenance);
-        self.carry_out(context, effects)?;
+        self.execute(context, effects)?;
         // Recovery has recorded any damage.
         self.computer.hurt = None;
         Ok(())
@@ -312,7 +312,7 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn engine_failure(&self, error: &EngineError) -> Option<HostError> {
         let is_over = self.computer.env.is_stopped() || self.computer.sync_has_failed();
         let is_full = matches!(error, EngineError::Wal(WalError::Full { .. }));
-        let passes = error.kind() == ErrorKind::Retry && (is_full || will_pass(error));
+        let passes = error.kind() == ErrorKind::Retry && (is_full || is_resource_shortage(error));
         (is_over || !passes).then(|| self.failure(error))
     }
 

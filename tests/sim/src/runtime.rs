@@ -12,7 +12,7 @@ use tinykv_env::{Env, SimEnv};
 use tinykv_replica::{Event, Outcome, StateMachine, StoreId, WaiterId};
 use tokio::sync::oneshot;
 
-use super::event::{Asker, Context};
+use super::event::{Caller, Context};
 use super::host::{Host, Work};
 use super::placement::Reply;
 
@@ -74,7 +74,7 @@ impl<S: StateMachine> Runtime<S> {
         &mut self,
         context: &mut Context,
         host: &mut Host<S>,
-        from: Asker,
+        from: Caller,
         note: fn(&mut Context, &Event),
     ) {
         loop {
@@ -93,7 +93,7 @@ impl<S: StateMachine> Runtime<S> {
         &mut self,
         context: &mut Context,
         host: &mut Host<S>,
-        from: Asker,
+        from: Caller,
         note: fn(&mut Context, &Event),
         syscall: Syscall<S>,
     ) {

@@ -31,7 +31,7 @@ use tinykv_checker::Operation;
 use tinykv_client::retry::Failure;
 use tinykv_env::Prng;
 use tinykv_isolation::history::History;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
@@ -147,7 +147,7 @@ impl Bank {
                 Errand::Raw(..) if !net.is_closing() && net.chance(30) => {}
                 Errand::Raw(key, request, done) => {
                     relay(
-                        async { net.call_by(Asker::Raw, key, *request).await.ok() },
+                        async { net.call_by(KeyView::Raw, key, *request).await.ok() },
                         done,
                     )
                     .await

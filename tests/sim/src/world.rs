@@ -280,7 +280,7 @@ impl World {
             SimEvent::Willing { at } => self.become_willing(at),
             SimEvent::Unreachable { at, store } => self.on_unreachable(at, store)?,
             SimEvent::Ask(asked) => self.on_question(*asked)?,
-            SimEvent::Told(told) => self.on_told(*told)?,
+            SimEvent::PlacementResponse(told) => self.on_told(*told)?,
             SimEvent::Knock { newcomer } => self.knock(newcomer),
             SimEvent::Draw { client } => self.draw(client),
             SimEvent::Found => self.go_on_founding(),

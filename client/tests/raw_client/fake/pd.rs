@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tinykv_proto::pdpb::pd_server::Pd;
-use tinykv_proto::{ASKER_METADATA, metapb, pdpb};
+use tinykv_proto::{KEY_VIEW_METADATA, metapb, pdpb};
 use tonic::{Request, Response, Status};
 
 use super::{CLUSTER, Region, World};
@@ -59,7 +59,7 @@ impl Member {
         find: impl Fn(&[Region], &Bytes) -> Option<Region>,
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
         let mut world = self.lead()?;
-        let asker = request.metadata().get(ASKER_METADATA);
+        let asker = request.metadata().get(KEY_VIEW_METADATA);
         let asker = asker.and_then(|it| it.to_str().ok()).map(str::to_owned);
         world.lookups.push(asker);
         world.came.notify_waiters();

@@ -144,12 +144,12 @@ fn what_is_under_way_counts() {
     let mut world = World::new(2, 1);
     regions(&mut world, 1, 5, &[1]);
     world.admit();
-    let under_way = |world: &World| {
+    let in_progress = |world: &World| {
         let operators = world.view.operators.values();
         operators
             .filter(|operator| operator.reason.rule == Rule::BalanceRegions)
             .count()
     };
-    assert_eq!(under_way(&world), 2, "5 and 0 become 3 and 2");
+    assert_eq!(in_progress(&world), 2, "5 and 0 become 3 and 2");
     assert_eq!(moves(&world), [""; 0]);
 }

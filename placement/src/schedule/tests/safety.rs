@@ -148,7 +148,7 @@ fn leave_joint(world: &mut World, id: GroupId) {
 }
 
 /// Carries an order out as a perfect leader would.
-fn carry_out(world: &mut World, order: Order) {
+fn execute(world: &mut World, order: Order) {
     let id = order.region.0;
     let leader = match &order.change {
         Change::TransferLeader(peer) => peer.store.0,
@@ -204,7 +204,7 @@ proptest! {
                     let exchanged = matches!(order.change, Change::Joint { .. });
                     let healthy_before = healthy(&world, &before);
                     let learner_removed = matches!(order.change, Change::Remove(peer) if peer.role == PeerRole::Learner);
-                    carry_out(&mut world, order);
+                    execute(&mut world, order);
                     let after = &world.view.regions[&id].region;
                     prop_assert!(voters(after) >= 1, "the last voter was removed");
                     if exchanged || voters(after) < voters(&before) {

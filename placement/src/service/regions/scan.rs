@@ -1,6 +1,6 @@
 //! Lookups of the regions in one or more key ranges.
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_replica::Region;
 use tonic::{Request, Response, Status};
@@ -16,17 +16,22 @@ use crate::state::Routes;
 type Seen = (Region, metapb::Region);
 
 /// Returns each region that overlaps the ranges once. The ranges must be sorted and disjoint.
-fn within(routes: &Routes, ranges: &[pdpb::KeyRange], asker: Asker, limit: usize) -> Vec<Seen> {
+fn within(
+    routes: &Routes,
+    ranges: &[pdpb::KeyRange],
+    key_view: KeyView,
+    limit: usize,
+) -> Vec<Seen> {
     let mut found: Vec<Seen> = Vec::new();
     for range in ranges {
-        let first = containing(routes, &range.start_key, asker);
+        let first = containing(routes, &range.start_key, key_view);
         let start = first.map_or(&range.start_key, |region| &region.start);
         let last = found.last().map(|(region, _)| region.id);
         let left = limit - found.len();
         found.extend(
             routes
                 .from(start)
-                .filter_map(|region| Some((region.clone(), region_to_proto(region, asker)?)))
+                .filter_map(|region| Some((region.clone(), region_to_proto(region, key_view)?)))
                 .take_while(|(_, seen)| {
                     range.end_key.is_empty() || seen.start_key < range.end_key
                 })
@@ -65,7 +70,7 @@ impl Service {
         &self,
         leadership: &Leadership,
         ranges: &[pdpb::KeyRange],
-        asker: Asker,
+        key_view: KeyView,
         limit: usize,
     ) -> Option<Vec<pdpb::Region>> {
         let found = {
@@ -73,7 +78,7 @@ impl Service {
             if !state.is_bootstrapped() {
                 return None;
             }
-            within(state.routes(), ranges, asker, limit)
+            within(state.routes(), ranges, key_view, limit)
         };
         let complete = |(region, seen)| self.complete(leadership, region).into_proto(seen);
         Some(found.into_iter().map(complete).collect())
@@ -85,14 +90,14 @@ impl Service {
     ) -> Result<Response<pdpb::ScanRegionsResponse>, Status> {
         let caller = Caller::of(&request);
         let message = request.into_inner();
-        let asker = self.view_of(caller, message.header.as_ref(), Some(&message.start_key));
+        let key_view = self.view_of(caller, message.header.as_ref(), Some(&message.start_key));
         let leadership = self.lead().await?;
         let header = self.header(message.header.as_ref())?;
         let range = pdpb::KeyRange {
             start_key: message.start_key,
             end_key: message.end_key,
         };
-        let found = self.scan(&leadership, &[range], asker, limit(message.limit));
+        let found = self.scan(&leadership, &[range], key_view, limit(message.limit));
         let Some(regions) = found else {
             return Ok(Response::new(pdpb::ScanRegionsResponse {
                 header: Some(not_bootstrapped(header)),
@@ -122,7 +127,7 @@ impl Service {
         let caller = Caller::of(&request);
         let message = request.into_inner();
         let first = message.ranges.first().map(|range| &*range.start_key);
-        let asker = self.view_of(caller, message.header.as_ref(), first);
+        let key_view = self.view_of(caller, message.header.as_ref(), first);
         let leadership = self.lead().await?;
         let header = self.header(message.header.as_ref())?;
         if message.ranges.len() > REGIONS_MAX {
@@ -140,7 +145,7 @@ impl Service {
                 failure(header, pdpb::ErrorType::Unknown, mistake),
                 Vec::new(),
             ),
-            None => match self.scan(&leadership, &message.ranges, asker, limit(message.limit)) {
+            None => match self.scan(&leadership, &message.ranges, key_view, limit(message.limit)) {
                 Some(regions) => (header, regions),
                 None => (not_bootstrapped(header), Vec::new()),
             },

@@ -40,13 +40,16 @@ fn id(region: Option<&Region>) -> Option<u64> {
 fn a_raw_key_that_equals_a_bound_lies_before_it() {
     let routes = routes();
     let bound = memcomparable::encode(b"k");
-    assert_eq!(id(containing(&routes, &bound, Asker::Encoded)), Some(7));
-    assert_eq!(id(containing(&routes, &bound, Asker::Raw)), Some(1));
+    assert_eq!(id(containing(&routes, &bound, KeyView::Encoded)), Some(7));
+    assert_eq!(id(containing(&routes, &bound, KeyView::Raw)), Some(1));
     let mut above = bound.clone();
     above.push(0);
-    assert_eq!(id(containing(&routes, &above, Asker::Raw)), Some(7));
-    assert_eq!(id(containing(&routes, b"", Asker::Raw)), Some(1));
-    assert_eq!(id(containing(&routes, &[0xFF; 1000], Asker::Raw)), Some(6));
+    assert_eq!(id(containing(&routes, &above, KeyView::Raw)), Some(7));
+    assert_eq!(id(containing(&routes, b"", KeyView::Raw)), Some(1));
+    assert_eq!(
+        id(containing(&routes, &[0xFF; 1000], KeyView::Raw)),
+        Some(6)
+    );
 }
 
 /// The key from which a client continues after each region leads to the next one, up to the end of
@@ -54,36 +57,36 @@ fn a_raw_key_that_equals_a_bound_lies_before_it() {
 #[test]
 fn each_view_walks_the_whole_space() {
     let routes = routes();
-    for (asker, first) in [
-        (Asker::Raw, Vec::new()),
-        (Asker::Encoded, memcomparable::encode(b"")),
-        (Asker::Stored, Vec::new()),
+    for (key_view, first) in [
+        (KeyView::Raw, Vec::new()),
+        (KeyView::Encoded, memcomparable::encode(b"")),
+        (KeyView::Stored, Vec::new()),
     ] {
         let mut key = first;
         let mut walked = Vec::new();
         loop {
-            let region = containing(&routes, &key, asker).expect("no gap");
+            let region = containing(&routes, &key, key_view).expect("no gap");
             walked.push(region.id.0);
-            let seen = region_to_proto(region, asker).expect("it contains a key");
+            let seen = region_to_proto(region, key_view).expect("it contains a key");
             if seen.end_key.is_empty() {
                 break;
             }
-            assert!(seen.end_key > key, "{asker:?} makes no progress");
+            assert!(seen.end_key > key, "{key_view:?} makes no progress");
             key = seen.end_key.to_vec();
         }
-        assert_eq!(walked, [1, 7, 2, 3, 4, 5, 6], "{asker:?}");
+        assert_eq!(walked, [1, 7, 2, 3, 4, 5, 6], "{key_view:?}");
         let mut back = Vec::new();
-        while let Some(region) = preceding(&routes, &key, asker) {
+        while let Some(region) = preceding(&routes, &key, key_view) {
             back.push(region.id.0);
-            key = region_to_proto(region, asker)
+            key = region_to_proto(region, key_view)
                 .expect("not empty")
                 .start_key
                 .to_vec();
-            if key.is_empty() && asker == Asker::Encoded {
+            if key.is_empty() && key_view == KeyView::Encoded {
                 key = memcomparable::encode(b"");
             }
         }
-        assert_eq!(back, [5, 4, 3, 2, 7, 1], "{asker:?}");
+        assert_eq!(back, [5, 4, 3, 2, 7, 1], "{key_view:?}");
     }
 }
 
@@ -106,9 +109,9 @@ fn regions_that_are_empty_in_a_view_are_passed_over() {
     routes.insert(region(8, &[0xFF; 40], &[0xFF; 41]));
     routes.insert(region(9, &[0xFF; 41], b""));
     let far = [0xFF; 50];
-    assert_eq!(id(preceding(&routes, &far, Asker::Raw)), Some(8));
+    assert_eq!(id(preceding(&routes, &far, KeyView::Raw)), Some(8));
     let eight = routes.region(GroupId(8)).expect("there");
-    let empty = region_to_proto(eight, Asker::Encoded).is_none();
-    let before = id(preceding(&routes, &far, Asker::Encoded));
+    let empty = region_to_proto(eight, KeyView::Encoded).is_none();
+    let before = id(preceding(&routes, &far, KeyView::Encoded));
     assert_eq!(before, Some(if empty { 6 } else { 8 }));
 }

@@ -34,7 +34,7 @@ pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusa
     Ok(())
 }
 
-pub(super) fn carry_out(
+pub(super) fn execute(
     tables: Vec<Bytes>,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
@@ -60,7 +60,7 @@ pub(super) fn carry_out(
 }
 
 /// Ingests the tables unless one of their raw keys has a value.
-pub(super) fn carry_out_if_new(
+pub(super) fn execute_if_new(
     tables: Vec<Bytes>,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
@@ -82,7 +82,7 @@ pub(super) fn carry_out_if_new(
     let time = state(context).time;
     let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
     match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
-        true => carry_out(tables, now, context),
+        true => execute(tables, now, context),
         false => Ok(Reply::Stored(false)),
     }
 }

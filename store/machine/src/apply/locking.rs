@@ -71,7 +71,7 @@ pub(super) fn check_unlocked(
     })
 }
 
-pub(super) fn carry_out(
+pub(super) fn execute(
     region: &Region,
     command: &Locking,
     now: PlacementTime,

@@ -60,7 +60,7 @@ pub(super) fn drop_bodies(
     Ok(Reply::Done)
 }
 
-pub(super) fn carry_out(
+pub(super) fn execute(
     command: &Command,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {

@@ -150,11 +150,11 @@ impl Single {
     fn run_all(&mut self, mut inbox: Vec<Event>) {
         while !inbox.is_empty() {
             let effects = self.shard.run_once(&mut inbox, self.now, &self.engine);
-            inbox = self.carry_out(effects);
+            inbox = self.execute(effects);
         }
     }
 
-    fn carry_out(&mut self, effects: Effects<Reply>) -> Vec<Event> {
+    fn execute(&mut self, effects: Effects<Reply>) -> Vec<Event> {
         for operation in effects.apply.operations() {
             self.engine.apply(operation);
         }

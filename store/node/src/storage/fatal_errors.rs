@@ -72,7 +72,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Returns whether an error is due to a lack of descriptors, memory or disk space. Such an error
 /// says nothing about the data, so it never marks a replica as damaged, however long it lasts.
-pub fn will_pass(error: &EngineError) -> bool {
+pub fn is_resource_shortage(error: &EngineError) -> bool {
     cause(error).is_some_and(is_shortage)
 }
 

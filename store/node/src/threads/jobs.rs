@@ -21,7 +21,7 @@ use super::inbox::Inbox;
 use crate::pool::{Pool, Turn};
 use crate::regions::checksum::{Checksums, NotSummed, Summing};
 use crate::regions::directory::Directory;
-use crate::storage::fatal_errors::{FatalErrors, will_pass};
+use crate::storage::fatal_errors::{FatalErrors, is_resource_shortage};
 use crate::storage::install::{self, Ingestion};
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
@@ -216,7 +216,7 @@ impl Patience {
         if self.turns == 1 {
             tracing::warn!(%group, "a snapshot or a removal has to wait: {error}");
         }
-        will_pass(error) || error.kind() == ErrorKind::Retry && self.turns < TURNS_MAX
+        is_resource_shortage(error) || error.kind() == ErrorKind::Retry && self.turns < TURNS_MAX
     }
 }
 

@@ -81,7 +81,7 @@ struct Stopped;
 impl<S: StateMachine> ShardThread<S> {
     /// Runs until [`Event::Shutdown`] has been processed, then answers all pending requests.
     pub(crate) fn run(mut self, recovered: Effects<S::Reply>) {
-        if self.carry_out(recovered).is_ok() {
+        if self.execute(recovered).is_ok() {
             self.work();
         }
         for item in self.inbox.close() {
@@ -139,7 +139,7 @@ impl<S: StateMachine> ShardThread<S> {
             self.health().running_since.set(Some(now));
             let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
             let effects = self.shard.run_once(&mut events, now, &reader);
-            if self.carry_out(effects).is_err() {
+            if self.execute(effects).is_err() {
                 return;
             }
             self.health().running_since.set(None);
@@ -168,14 +168,14 @@ impl<S: StateMachine> ShardThread<S> {
         published.set(since);
     }
 
-    fn carry_out(&mut self, effects: Effects<S::Reply>) -> Result<(), Stopped> {
-        effects.carry_out(|effect| self.carry_out_one(effect))?;
+    fn execute(&mut self, effects: Effects<S::Reply>) -> Result<(), Stopped> {
+        effects.execute(|effect| self.execute_one(effect))?;
         self.hibernating.set(self.shard.hibernating());
         Ok(())
     }
 
     /// Executes one effect. Work passed to other threads reports its result through the inbox.
-    fn carry_out_one(&mut self, effect: Effect<S::Reply>) -> Result<(), Stopped> {
+    fn execute_one(&mut self, effect: Effect<S::Reply>) -> Result<(), Stopped> {
         match effect {
             Effect::VoidLease(group) => {
                 self.directory.void_lease(group);

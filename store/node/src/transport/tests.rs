@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The messages and events that one end has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Told {
+struct Received {
     groups: Vec<u64>,
     unreachable: BTreeSet<StoreId>,
     dead: BTreeSet<StoreId>,
@@ -41,17 +41,17 @@ struct Told {
 
 #[derive(Default)]
 struct Heard {
-    told: watch::Sender<Told>,
+    told: watch::Sender<Received>,
 }
 
 impl Heard {
     /// Returns the messages and events received so far.
-    fn now(&self) -> Told {
+    fn now(&self) -> Received {
         self.told.borrow().clone()
     }
 
     /// Waits until the received messages and events satisfy `enough`.
-    async fn until(&self, what: &str, enough: impl FnMut(&Told) -> bool) {
+    async fn until(&self, what: &str, enough: impl FnMut(&Received) -> bool) {
         let mut told = self.told.subscribe();
         let outcome = tokio::time::timeout(PATIENCE, told.wait_for(enough)).await;
         assert!(outcome.is_ok(), "waited in vain: {what}; {:?}", self.now());
@@ -211,13 +211,13 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
     for group in &numbers {
         one.transport.send(vec![message(1, 2, *group)]);
     }
-    let all = |told: &Told| told.groups.len() == 500;
+    let all = |told: &Received| told.groups.len() == 500;
     two.heard.until("all messages", all).await;
     assert_eq!(two.heard.now().groups, numbers);
     assert!(one.heard.now().unreachable.is_empty());
     two.end().await;
     let noticed =
-        |told: &Told| told.dead.contains(&StoreId(2)) && told.unreachable.contains(&StoreId(2));
+        |told: &Received| told.dead.contains(&StoreId(2)) && told.unreachable.contains(&StoreId(2));
     one.heard
         .until("the death is noticed without a message", noticed)
         .await;
@@ -225,7 +225,7 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
     // After a refused connection, the sender keeps later messages for its next attempt.
     let again = End::start(2, 7, 2, &addresses).await;
     one.transport.send(vec![message(1, 2, 1000)]);
-    let back = |told: &Told| told.groups.contains(&1000);
+    let back = |told: &Received| told.groups.contains(&1000);
     again.heard.until("the connection comes back", back).await;
     one.end().await;
     again.end().await;
@@ -239,7 +239,7 @@ async fn a_restart_is_noticed_by_those_it_speaks_to() {
         assert!(one.heard.now().dead.is_empty());
         let two = End::start(2, 7, start_number, &addresses).await;
         two.transport.send(vec![message(2, 1, start_number)]);
-        let arrived = |told: &Told| told.groups.contains(&start_number);
+        let arrived = |told: &Received| told.groups.contains(&start_number);
         one.heard.until("the message", arrived).await;
         two.end().await;
     }
@@ -253,13 +253,13 @@ async fn a_store_that_tells_another_address_is_looked_for_there() {
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
     one.transport.send(vec![message(1, 2, 5)]);
-    let arrived = |told: &Told| told.groups.contains(&5);
+    let arrived = |told: &Received| told.groups.contains(&5);
     two.heard.until("the message", arrived).await;
 
     let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
     addresses.0.lock().insert(StoreId(2), nobody);
     two.transport.send(vec![message(2, 1, 6)]);
-    let is_missed = |told: &Told| told.unreachable.contains(&StoreId(2));
+    let is_missed = |told: &Received| told.unreachable.contains(&StoreId(2));
     one.heard
         .until("the end of the connection", is_missed)
         .await;
@@ -273,7 +273,7 @@ async fn unknown_and_false_stores_are_not_heard() {
     let one = End::start(1, 7, 1, &addresses).await;
     let stranger = End::start(2, 8, 1, &addresses).await;
     stranger.transport.send(vec![message(2, 1, 5)]);
-    let refused = |told: &Told| told.unreachable.contains(&StoreId(1));
+    let refused = |told: &Received| told.unreachable.contains(&StoreId(1));
     stranger.heard.until("the refusal", refused).await;
     assert!(one.heard.now().groups.is_empty());
     stranger.end().await;
@@ -281,7 +281,7 @@ async fn unknown_and_false_stores_are_not_heard() {
     friend
         .transport
         .send(vec![message(2, 1, 6), message(3, 1, 7)]);
-    let spoke = |told: &Told| !told.groups.is_empty();
+    let spoke = |told: &Received| !told.groups.is_empty();
     one.heard.until("its own message", spoke).await;
     assert_eq!(one.heard.now().groups, [7], "it spoke for another store");
     friend.end().await;
@@ -313,7 +313,7 @@ async fn neighbours_are_fresh_until_they_end_and_again_when_they_are_back() {
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
     one.transport.need(0, vec![StoreId(2)]);
-    let fresh = |told: &Told| told.fresh == [StoreId(2)] && told.lost.is_empty();
+    let fresh = |told: &Received| told.fresh == [StoreId(2)] && told.lost.is_empty();
     one.heard.until("the neighbour is fresh", fresh).await;
     let received = |end: &End| end.transport.shared.metrics.heartbeats("received").get();
     assert!(received(&one) > 0 && received(&two) > 0);
@@ -328,10 +328,10 @@ async fn neighbours_are_fresh_until_they_end_and_again_when_they_are_back() {
         }
     };
     let events = async {
-        let lost = |told: &Told| told.lost == [StoreId(2)];
+        let lost = |told: &Received| told.lost == [StoreId(2)];
         one.heard.until("the neighbour is lost", lost).await;
         let two = End::start(2, 7, 2, &addresses).await;
-        let again = |told: &Told| told.fresh == [StoreId(2), StoreId(2)];
+        let again = |told: &Received| told.fresh == [StoreId(2), StoreId(2)];
         one.heard.until("the neighbour is back", again).await;
         assert_eq!(one.heard.now().lost, [StoreId(2)]);
         two

@@ -57,7 +57,7 @@ impl IdentityRecord {
     }
 
     /// Records on a blocking thread that placement has admitted this start. A failure is logged.
-    pub async fn on_let_in(self: &Arc<Self>) {
+    pub async fn on_admitted(self: &Arc<Self>) {
         let record = Arc::clone(self);
         match tokio::task::spawn_blocking(move || record.confirm_start()).await {
             Ok(Ok(())) => {}

@@ -19,7 +19,7 @@ pub(super) fn eval(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         .scripts
         .learn(&arguments.words[0])
         .ok_or_else(|| Reply::error(UNKNOWN))?;
-    carry_out(script, keys, values)
+    execute(script, keys, values)
 }
 
 pub(super) fn evalsha(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
@@ -28,7 +28,7 @@ pub(super) fn evalsha(arguments: &Arguments<'_>, session: &mut Session) -> Plan 
         .scripts
         .find(&arguments.words[0])
         .ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))?;
-    carry_out(script, keys, values)
+    execute(script, keys, values)
 }
 
 pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
@@ -75,7 +75,7 @@ fn keys<'a>(arguments: &Arguments<'a>) -> Result<(&'a [Bytes], &'a [Bytes]), Rep
     }
 }
 
-fn carry_out(script: Script, keys: &[Bytes], values: &[Bytes]) -> Plan {
+fn execute(script: Script, keys: &[Bytes], values: &[Bytes]) -> Plan {
     let ([key], [held, rest @ ..]) = (keys, values) else {
         return Err(Reply::error(UNKNOWN));
     };

@@ -153,7 +153,7 @@ fn the_first_may_begin_when_nothing_else_does() {
 }
 
 /// Applies a call to a model store and returns the version of each key it read or wrote.
-fn carry_out(store: &mut BTreeMap<Bytes, i64>, call: &Call) -> Reply {
+fn execute(store: &mut BTreeMap<Bytes, i64>, call: &Call) -> Reply {
     match call.access() {
         Access::Read(keys) => {
             let versions = keys.iter().map(|key| store.get(key).copied().unwrap_or(0));
@@ -192,7 +192,7 @@ proptest! {
         moments in proptest::collection::vec(any::<bool>(), 200),
     ) {
         let mut alone = BTreeMap::new();
-        let expected: Vec<Reply> = calls.iter().map(|call| carry_out(&mut alone, call)).collect();
+        let expected: Vec<Reply> = calls.iter().map(|call| execute(&mut alone, call)).collect();
         let mut pipeline = pipeline(calls);
         let mut store = BTreeMap::new();
         // A call takes effect at a random point between its start and its end.
@@ -207,7 +207,7 @@ proptest! {
             let pick = picks.next().expect("endless");
             if effective.is_empty() || (!begun.is_empty() && *moments.next().expect("endless")) {
                 let (number, call) = begun.remove(pick.index(begun.len()));
-                effective.push((number, carry_out(&mut store, &call)));
+                effective.push((number, execute(&mut store, &call)));
             } else {
                 let (number, reply) = effective.remove(pick.index(effective.len()));
                 pipeline.end(number, reply);

@@ -353,11 +353,11 @@ impl<S: StateMachine> Replica<S> {
         for source in arriving.waiting {
             self.say(source, LocalBody::Resume, run);
         }
-        self.let_go_on(arriving.stopped, run);
+        self.resume_sources(arriving.stopped, run);
         Some(arriving.received.message.from.id)
     }
 
-    pub(crate) fn let_go_on(&self, stopped: Stopped, run: &mut Run<'_, S::Reply>) {
+    pub(crate) fn resume_sources(&self, stopped: Stopped, run: &mut Run<'_, S::Reply>) {
         for (source, _) in stopped {
             self.say(source, LocalBody::Resume, run);
         }

@@ -143,7 +143,7 @@ impl<S: StateMachine> Replica<S> {
             }
             Err(reason) => reason,
         };
-        self.let_go_on(sources, run);
+        self.resume_sources(sources, run);
         run.effects.snapshot_discards.push(handle);
         run.drop_message(group, from, reason);
     }
@@ -199,7 +199,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn discard_offer(&mut self, run: &mut Run<'_, S::Reply>) {
         if let Some(offer) = self.offered.take() {
             run.effects.snapshot_discards.push(offer.handle);
-            self.let_go_on(offer.sources, run);
+            self.resume_sources(offer.sources, run);
         }
     }
 

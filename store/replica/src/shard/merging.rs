@@ -300,7 +300,7 @@ impl<S: StateMachine> Shard<S> {
                 replica.settle_claim(&range_owners);
             }
             Err(other) => {
-                replica.let_go_on(sources, run);
+                replica.resume_sources(sources, run);
                 run.effects.snapshot_discards.push(received.handle);
                 let from = received.message.from.id;
                 run.drop_message(group, from, DropReason::Overlap(other));

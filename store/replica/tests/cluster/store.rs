@@ -297,7 +297,7 @@ impl Store {
         probe: &mut dyn FnMut(&Store, Duration),
     ) {
         let clock = self.clock(now);
-        let Ok(()) = effects.carry_out(|effect| {
+        let Ok(()) = effects.execute(|effect| {
             self.execute_one(effect, now, out);
             probe(self, clock);
             Ok::<(), Infallible>(())

@@ -32,7 +32,7 @@ impl Call for ExportRegionRequest {
 
     const IS_TIMED: bool = false;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &BackupService,
         deadline: Duration,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tinykv_command::locking::{Intent, Lock, Record};
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::Snapshot;
 use tinykv_machine::mvcc::KeyRange;
@@ -250,7 +250,7 @@ fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Faile
     for source in sources {
         response
             .regions
-            .extend(region_to_proto(&source.region, Asker::Stored));
+            .extend(region_to_proto(&source.region, KeyView::Stored));
         let records = source
             .records(Kind::RawRecord, Record::decode)?
             .into_iter()

@@ -51,7 +51,7 @@ impl Call for RestoreFileRequest {
 
     const IS_TIMED: bool = false;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &BackupService,
         deadline: Duration,

@@ -108,7 +108,7 @@ impl ClusterState {
     }
 
     /// Returns whether placement answered the last heartbeat.
-    pub fn placement_hears(&self) -> bool {
+    pub fn placement_responds(&self) -> bool {
         self.hears.load(Ordering::Relaxed)
     }
 
@@ -121,7 +121,7 @@ impl ClusterState {
         self.cluster_version.fetch_max(version, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_placement_hears(&self, hears: bool) {
+    pub(crate) fn set_placement_responds(&self, hears: bool) {
         self.hears.store(hears, Ordering::Relaxed);
     }
 }

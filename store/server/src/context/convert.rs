@@ -1,7 +1,7 @@
 //! Converts regions, peers and timestamps to and from their protobuf messages.
 
 use bytes::Bytes;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::space;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
@@ -30,8 +30,8 @@ pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
 
 /// Converts a region to its wire format, with bounds in the form that the client sees. Returns
 /// `None` if the region is empty in that view.
-pub fn region_to_proto(region: &Region, asker: Asker) -> Option<metapb::Region> {
-    let bounds = space::bounds(region).seen_by(asker)?;
+pub fn region_to_proto(region: &Region, key_view: KeyView) -> Option<metapb::Region> {
+    let bounds = space::bounds(region).seen_by(key_view)?;
     Some(metapb::Region {
         id: region.id.0,
         start_key: Bytes::from(bounds.start),

@@ -11,7 +11,7 @@ pub struct Intervals {
     /// Seconds between heartbeats of an idle region.
     pub region_at_rest_s: u64,
     /// Interval between heartbeats of a region with a change in progress.
-    pub region_under_way: Duration,
+    pub region_in_progress: Duration,
     /// Time after which a silent peer is reported as down.
     pub down_after: Duration,
     /// Timeout for the leader to execute an order.
@@ -32,7 +32,7 @@ impl Default for Intervals {
         Intervals {
             store_heartbeat_max: Duration::from_secs(30),
             region_at_rest_s: 10,
-            region_under_way: Duration::from_millis(300),
+            region_in_progress: Duration::from_millis(300),
             down_after: Duration::from_secs(10),
             order_time_max: Duration::from_secs(10),
             orphan_search: Duration::from_secs(10),

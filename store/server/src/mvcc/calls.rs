@@ -27,7 +27,7 @@ impl Call for pb::GetRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -52,7 +52,7 @@ impl Call for pb::BatchGetRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -72,7 +72,7 @@ impl Call for pb::ScanRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -100,7 +100,7 @@ impl Call for pb::ScanRequest {
 impl Call for pb::PrewriteRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -143,7 +143,7 @@ impl Call for pb::PrewriteRequest {
 impl Call for pb::CommitRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -168,7 +168,7 @@ impl Call for pb::CommitRequest {
 impl Call for pb::BatchRollbackRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -187,7 +187,7 @@ impl Call for pb::BatchRollbackRequest {
 impl Call for pb::TxnHeartBeatRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -212,7 +212,7 @@ impl Call for pb::TxnHeartBeatRequest {
 impl Call for pb::CheckTxnStatusRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -242,7 +242,7 @@ impl Call for pb::CheckTxnStatusRequest {
 impl Call for pb::CleanupRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -277,7 +277,7 @@ impl Call for pb::ScanLockRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -309,7 +309,7 @@ impl Call for pb::ScanLockRequest {
 impl Call for pb::DeleteRangeRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -330,7 +330,7 @@ impl Call for pb::DeleteRangeRequest {
 impl Call for pb::UnsafeDestroyRangeRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -363,7 +363,7 @@ impl Call for pb::UnsafeDestroyRangeRequest {
 impl Call for pb::CheckSecondaryLocksRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,

@@ -134,7 +134,7 @@ impl MvccService {
 impl Call for pb::PessimisticLockRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,
@@ -190,7 +190,7 @@ impl Call for pb::PessimisticLockRequest {
 impl Call for pb::PessimisticRollbackRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,

@@ -250,7 +250,7 @@ impl MvccService {
 impl Call for pb::ResolveLockRequest {
     type Service = MvccService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &MvccService,
         deadline: Duration,

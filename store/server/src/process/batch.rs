@@ -153,7 +153,7 @@ impl Batch {
             let services = Arc::clone(&self.services);
             let call = async move {
                 let answer = match asked {
-                    Some(asked) => services.carry_out(asked).await,
+                    Some(asked) => services.execute(asked).await,
                     None => None,
                 };
                 Done { id, cost, answer }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_process::failure::Failure;
@@ -141,7 +141,7 @@ impl Founding<'_> {
             Err(failure) => return Some(Err(failure)),
             Ok(None) => {}
             Ok(Some(births)) => {
-                self.carry_out(births).await?;
+                self.execute(births).await?;
                 return Some(cloning::forget_births(self.env, self.data_dir).map_err(storage));
             }
         }
@@ -177,12 +177,12 @@ impl Founding<'_> {
         let regions = plan.regions(store);
         let shown = regions
             .iter()
-            .filter_map(|region| region_to_proto(region, Asker::Stored));
+            .filter_map(|region| region_to_proto(region, KeyView::Stored));
         let shown: Vec<metapb::Region> = shown.collect();
         match self.ask(|| self.is_accepted(&shown)).await? {
             Err(failure) => return Some(Err(failure)),
             Ok(true) => {
-                self.carry_out(plan.births(store)).await?;
+                self.execute(plan.births(store)).await?;
                 tracing::info!(regions = shown.len(), "founded the cluster");
             }
             Ok(false) => tracing::info!("another store founded the cluster"),
@@ -219,7 +219,7 @@ impl Founding<'_> {
 
     /// Creates the peers and waits until each is a leader, which implies that its creation is
     /// durable.
-    async fn carry_out(&self, births: Vec<Birth>) -> Option<()> {
+    async fn execute(&self, births: Vec<Birth>) -> Option<()> {
         let directory = self.node.directory();
         let groups: Vec<_> = births.iter().map(|birth| birth.state.region.id).collect();
         for birth in births {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tinykv_client::routing::{Point, Route, StoreId};
 use tinykv_client::{OwnStore, RouteFallback, wire};
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_node::handle::NodeHandle;
@@ -69,5 +69,5 @@ fn route(entry: &RegionEntry) -> Option<Route> {
     let region = &view.state.as_ref()?.region;
     let leader = view.leader.and_then(|id| region.peer(id));
     let leader = leader.map(peer_to_proto);
-    wire::route(region_to_proto(region, Asker::Raw)?, leader.as_ref())
+    wire::route(region_to_proto(region, KeyView::Raw)?, leader.as_ref())
 }

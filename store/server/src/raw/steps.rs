@@ -18,7 +18,7 @@ use crate::serve::{Failed, request};
 impl Call for pb::RawTransactRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,

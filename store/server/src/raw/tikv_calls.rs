@@ -21,7 +21,7 @@ impl Call for pb::RawGetRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -41,7 +41,7 @@ impl Call for pb::RawBatchGetRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -60,7 +60,7 @@ impl Call for pb::RawScanRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -94,7 +94,7 @@ impl Call for pb::RawBatchScanRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -121,7 +121,7 @@ impl Call for pb::RawChecksumRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -145,7 +145,7 @@ impl Call for pb::RawGetKeyTtlRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -164,7 +164,7 @@ impl Call for pb::RawGetKeyTtlRequest {
 impl Call for pb::RawPutRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -183,7 +183,7 @@ impl Call for pb::RawPutRequest {
 impl Call for pb::RawBatchPutRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -211,7 +211,7 @@ impl Call for pb::RawBatchPutRequest {
 impl Call for pb::RawDeleteRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -227,7 +227,7 @@ impl Call for pb::RawDeleteRequest {
 impl Call for pb::RawBatchDeleteRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -242,7 +242,7 @@ impl Call for pb::RawBatchDeleteRequest {
 impl Call for pb::RawDeleteRangeRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -257,7 +257,7 @@ impl Call for pb::RawDeleteRangeRequest {
 impl Call for pb::RawCasRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,

@@ -19,7 +19,7 @@ impl Call for pb::RawCountRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -41,7 +41,7 @@ impl Call for pb::RawCountRequest {
 impl Call for pb::RawIncrementRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -64,7 +64,7 @@ impl Call for pb::RawIncrementRequest {
 impl Call for pb::RawAppendRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -87,7 +87,7 @@ impl Call for pb::RawAppendRequest {
 impl Call for pb::RawPutIfRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -113,7 +113,7 @@ impl Call for pb::RawPutIfRequest {
 impl Call for pb::RawRemoveRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -136,7 +136,7 @@ impl Call for pb::RawRemoveRequest {
 impl Call for pb::RawExpireRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -158,7 +158,7 @@ impl Call for pb::RawGetExpiryRequest {
 
     const IS_READ: bool = true;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,

@@ -24,7 +24,7 @@ use crate::serve::{Failed, request};
 impl Call for pb::RawWriteRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,
@@ -56,7 +56,7 @@ impl Call for pb::RawWriteRequest {
 impl Call for pb::RawLockingRequest {
     type Service = RawService;
 
-    async fn carry_out(
+    async fn execute(
         self,
         calls: &RawService,
         deadline: Duration,

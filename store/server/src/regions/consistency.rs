@@ -62,7 +62,7 @@ pub enum NotChecked {
     NotLeader(GroupId),
     /// An earlier check of the region is still in progress.
     #[error("a check of region {0} is in progress; try again when it is done")]
-    UnderWay(GroupId),
+    InProgress(GroupId),
     /// See [`CHECKS_MAX`].
     #[error("this store is checking {CHECKS_MAX} regions, the most allowed; try again later")]
     Busy,
@@ -81,7 +81,7 @@ pub enum NotChecked {
 
 /// One replica's report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ReplicaReport {
     /// The replica.
     pub peer: Peer,
     /// The replica's checksum, or the reason it reported none.
@@ -98,19 +98,19 @@ struct Shared {
     node: NodeHandle<StoreMachine>,
     env: Arc<dyn Env>,
     stores: Arc<dyn Resolver>,
-    under_way: Mutex<BTreeSet<GroupId>>,
+    in_progress: Mutex<BTreeSet<GroupId>>,
     figures: Figures,
 }
 
 /// A guard that marks a region's check as in progress.
-struct UnderWay<'a> {
+struct InProgress<'a> {
     checker: &'a Checker,
     group: GroupId,
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        self.checker.shared.under_way.lock().remove(&self.group);
+        self.checker.shared.in_progress.lock().remove(&self.group);
     }
 }
 
@@ -126,7 +126,7 @@ impl Checker {
                 node,
                 env,
                 stores,
-                under_way: Mutex::default(),
+                in_progress: Mutex::default(),
                 figures: Figures::default(),
             }),
         }
@@ -179,7 +179,7 @@ impl Checker {
         let told = region.peers.iter().map(|peer| async move {
             let left = deadline.saturating_sub(node.now());
             let sum = tokio::time::timeout(left, self.sum_of(*peer, group, id, left)).await;
-            Told {
+            ReplicaReport {
                 peer: *peer,
                 sum: sum.unwrap_or_else(|_| Err("no answer in time".to_owned())),
             }
@@ -188,16 +188,16 @@ impl Checker {
         Ok((region, compare::compare(told)))
     }
 
-    fn begin(&self, group: GroupId) -> Result<UnderWay<'_>, NotChecked> {
-        let mut under_way = self.shared.under_way.lock();
-        if under_way.contains(&group) {
-            return Err(NotChecked::UnderWay(group));
+    fn begin(&self, group: GroupId) -> Result<InProgress<'_>, NotChecked> {
+        let mut in_progress = self.shared.in_progress.lock();
+        if in_progress.contains(&group) {
+            return Err(NotChecked::InProgress(group));
         }
-        if under_way.len() >= CHECKS_MAX {
+        if in_progress.len() >= CHECKS_MAX {
             return Err(NotChecked::Busy);
         }
-        under_way.insert(group);
-        Ok(UnderWay {
+        in_progress.insert(group);
+        Ok(InProgress {
             checker: self,
             group,
         })

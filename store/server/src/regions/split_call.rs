@@ -21,13 +21,13 @@ pub(crate) async fn split_region(
 ) -> pb::SplitRegionResponse {
     let context = request.context.as_ref();
     let target = convert::target(context);
-    let asker = convert::space(context).unwrap_or(Space::Plain).asker();
+    let key_view = convert::space(context).unwrap_or(Space::Plain).key_view();
     let told = |error| pb::SplitRegionResponse {
         region_error: Some(error),
         ..pb::SplitRegionResponse::default()
     };
     if let Err(error) = calls.check_here(&target) {
-        return told(convert::error_to_proto(&error, asker));
+        return told(convert::error_to_proto(&error, key_view));
     }
     let keys = match routing_keys(request) {
         Ok(keys) => keys,
@@ -40,12 +40,12 @@ pub(crate) async fn split_region(
         Ok(parts) => parts,
         Err(problem) => {
             return told(match region_error(calls, &problem, &target) {
-                Some(error) => convert::error_to_proto(&error, asker),
+                Some(error) => convert::error_to_proto(&error, key_view),
                 None => convert::refusal_to_proto(problem.to_string()),
             });
         }
     };
-    let seen = |region: &Region| region_to_proto(region, asker);
+    let seen = |region: &Region| region_to_proto(region, key_view);
     pb::SplitRegionResponse {
         region_error: None,
         left: parts.first().and_then(|part| seen(part)),

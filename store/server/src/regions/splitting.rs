@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tinykv_keys::{Asker, RoutingKey};
+use tinykv_keys::{KeyView, RoutingKey};
 use tinykv_lsm::LsmError;
 use tinykv_machine::space;
 use tinykv_proto::metapb;
@@ -54,7 +54,7 @@ pub enum Places {
 pub enum NotSplit {
     /// An earlier split of the region is still in progress.
     #[error("a split of this region is in progress")]
-    UnderWay,
+    InProgress,
     /// This store does not lead the region.
     #[error("this store does not lead the region")]
     NotLed,
@@ -146,7 +146,7 @@ pub struct Splitter {
     changed_regions: Arc<ChangedRegions>,
     /// Timeout for the leader to execute a split.
     time_max: Duration,
-    under_way: Mutex<BTreeSet<GroupId>>,
+    in_progress: Mutex<BTreeSet<GroupId>>,
     /// The last permanent failure of each region, so that a repeated order is logged only once.
     complained: Mutex<BTreeMap<GroupId, String>>,
     /// Refusals of placement's orders that no heartbeat has reported yet.
@@ -154,14 +154,14 @@ pub struct Splitter {
 }
 
 /// A guard that marks a region's split as in progress.
-struct UnderWay<'a> {
+struct InProgress<'a> {
     splitter: &'a Splitter,
     group: GroupId,
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        self.splitter.under_way.lock().remove(&self.group);
+        self.splitter.in_progress.lock().remove(&self.group);
     }
 }
 
@@ -176,7 +176,7 @@ impl Splitter {
             platform,
             changed_regions,
             time_max,
-            under_way: Mutex::default(),
+            in_progress: Mutex::default(),
             complained: Mutex::default(),
             refused: Mutex::default(),
         }
@@ -263,13 +263,13 @@ impl Splitter {
         }
     }
 
-    fn begin(&self, group: GroupId) -> Result<UnderWay<'_>, NotSplit> {
-        match self.under_way.lock().insert(group) {
-            true => Ok(UnderWay {
+    fn begin(&self, group: GroupId) -> Result<InProgress<'_>, NotSplit> {
+        match self.in_progress.lock().insert(group) {
+            true => Ok(InProgress {
                 splitter: self,
                 group,
             }),
-            false => Err(NotSplit::UnderWay),
+            false => Err(NotSplit::InProgress),
         }
     }
 
@@ -336,7 +336,7 @@ impl Splitter {
 }
 
 fn shown(region: &Region) -> metapb::Region {
-    region_to_proto(region, Asker::Stored).expect("as it is stored no region is empty")
+    region_to_proto(region, KeyView::Stored).expect("as it is stored no region is empty")
 }
 
 /// Moves a boundary so that it divides no tag.

@@ -1,13 +1,13 @@
 //! The handling of one call, from its request message to its response message.
 //!
-//! Each request is decoded, planned, executed and answered in one place, its [`Call::carry_out`].
+//! Each request is decoded, planned, executed and answered in one place, its [`Call::execute`].
 //! If that fails, `respond` builds the response from the failure, as `error_fields`
 //! describes.
 
 use std::future::Future;
 use std::time::Duration;
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
@@ -20,22 +20,22 @@ use tonic::{Request, Response, Status};
 use super::access::Guarded;
 use super::activity::Served;
 use super::routing::Target;
-use super::{Calls, Failed, Told, convert, deadline};
+use super::{Calls, ErrorFields, Failed, convert, deadline};
 
 /// A request message, with its routing context and a response type that can carry a failure.
 pub trait Message {
     /// The response message.
-    type Response: From<Told>;
+    type Response: From<ErrorFields>;
 
     /// Returns the request's context, which names the region and the API version of its keys.
     fn context(&self) -> Option<&Context>;
 
     /// Returns the form in which the client sees region bounds. It is defined even for a refused
     /// request.
-    fn asker(&self) -> Asker {
+    fn key_view(&self) -> KeyView {
         convert::space(self.context())
             .unwrap_or(Space::Plain)
-            .asker()
+            .key_view()
     }
 }
 
@@ -60,7 +60,7 @@ pub trait Call: Message + Guarded {
     const IS_READ: bool = false;
 
     /// Executes the request.
-    fn carry_out(
+    fn execute(
         self,
         service: &Self::Service,
         deadline: Duration,
@@ -98,7 +98,7 @@ async fn respond<C: Call>(
 ) -> Result<C::Response, Status> {
     let calls = service.calls();
     calls.authorize(&call)?;
-    let asker = call.asker();
+    let key_view = call.key_view();
     let (id, region) = call
         .context()
         .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
@@ -119,7 +119,7 @@ async fn respond<C: Call>(
             begun: platform.now(),
             failure: Some("the client has hung up"),
         });
-    let outcome = call.carry_out(service, deadline).await;
+    let outcome = call.execute(service, deadline).await;
     if let Some(served) = &mut served {
         served.failure = outcome.as_ref().err().map(Failed::summary);
     }
@@ -132,7 +132,7 @@ async fn respond<C: Call>(
                 platform.now(),
             );
         }
-        failed.tell(asker).map(C::Response::from)
+        failed.into_fields(key_view).map(C::Response::from)
     })
 }
 
@@ -213,8 +213,8 @@ macro_rules! routed_by_encoding {
                 self.context.as_ref()
             }
 
-            fn asker(&self) -> Asker {
-                Asker::Encoded
+            fn key_view(&self) -> KeyView {
+                KeyView::Encoded
             }
         })*
     };

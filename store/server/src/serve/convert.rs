@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::limits::Refused;
 use tinykv_machine::space::Space;
 use tinykv_node::convert::peer_to_proto;
@@ -42,7 +42,7 @@ pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
 }
 
 /// Converts a region error to its wire format, with the details that the client needs to retry.
-pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
+pub fn error_to_proto(error: &RegionError, key_view: KeyView) -> errorpb::Error {
     let mut out = errorpb::Error::default();
     match error {
         RegionError::StoreNotMatch { asked, here } => {
@@ -81,14 +81,14 @@ pub fn error_to_proto(error: &RegionError, asker: Asker) -> errorpb::Error {
         }
         RegionError::EpochNotMatch { regions } => {
             "the request's region epoch is stale".clone_into(&mut out.message);
-            let seen = |region: &Arc<Region>| region_to_proto(region, asker);
+            let seen = |region: &Arc<Region>| region_to_proto(region, key_view);
             out.epoch_not_match = Some(errorpb::EpochNotMatch {
                 current_regions: regions.iter().filter_map(seen).collect(),
             });
         }
         RegionError::KeyNotInRegion { key, region } => {
             out.message = format!("the key is not in region {}", region.id);
-            let seen = region_to_proto(region, asker).unwrap_or_default();
+            let seen = region_to_proto(region, key_view).unwrap_or_default();
             out.key_not_in_region = Some(errorpb::KeyNotInRegion {
                 key: key.clone(),
                 region_id: region.id.0,

@@ -8,9 +8,9 @@
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_proto::{backup, errorpb, store};
 
-use super::Told;
+use super::ErrorFields;
 
-impl Told {
+impl ErrorFields {
     /// Returns the text as a key error, if there is one.
     fn key_error(&self) -> Option<pb::KeyError> {
         (!self.text.is_empty()).then(|| pb::KeyError {
@@ -50,14 +50,14 @@ impl Told {
     }
 }
 
-/// Implements `From<Told>` for responses: the expression after each field fills it, in the order given.
+/// Implements `From<ErrorFields>` for responses: the expression after each field fills it, in the order given.
 macro_rules! error_fields {
     ($told:ident: $($response:ty),+ => $fields:tt) => {
         $(error_fields!(@one $told $response $fields);)+
     };
     (@one $told:ident $response:ty { $($field:ident: $value:expr),+ $(,)? }) => {
-        impl From<Told> for $response {
-            fn from($told: Told) -> Self {
+        impl From<ErrorFields> for $response {
+            fn from($told: ErrorFields) -> Self {
                 let mut response = Self::default();
                 ($(response.$field,)+) = ($($value,)+);
                 response

@@ -197,7 +197,7 @@ fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
 
 #[cfg(test)]
 mod tests {
-    use tinykv_keys::Asker;
+    use tinykv_keys::KeyView;
 
     use super::*;
     use crate::serve::convert::error_to_proto;
@@ -206,7 +206,7 @@ mod tests {
     fn a_write_is_retried_until_others_had_the_time_to_take_over() {
         let told = |peers, lasts| {
             let error = no_space(StoreId(1), peers, lasts);
-            let told = error_to_proto(&error, Asker::Raw);
+            let told = error_to_proto(&error, KeyView::Raw);
             (told.server_is_busy.is_some(), told.disk_full.is_some())
         };
         let (retried, failed) = ((true, false), (false, true));

@@ -7,14 +7,14 @@ use super::{Running, Setting, in_time};
 
 /// The total traffic reported in heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReportedLoad {
     pub(crate) keys_written: u64,
     pub(crate) bytes_written: u64,
     pub(crate) keys_read: u64,
     pub(crate) bytes_read: u64,
 }
 
-impl Told {
+impl ReportedLoad {
     pub(crate) fn add_region(&mut self, told: &pdpb::RegionHeartbeatRequest) {
         assert_eq!(told.interval.is_none(), told.interval.is_none_or(is_empty));
         self.keys_written += told.keys_written;
@@ -72,7 +72,7 @@ async fn what_is_read_and_written_is_told_once() {
             running.scan("k", "l", 10, super::Reverse::No).await.len(),
             10
         );
-        let all = |told: &Told| told.keys_written >= 100 + regions && told.keys_read >= 60;
+        let all = |told: &ReportedLoad| told.keys_written >= 100 + regions && told.keys_read >= 60;
         let known = setting
             .placement
             .wait(|known| all(&known.regions_told) && all(&known.store_told))

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::load::Told;
+use super::load::ReportedLoad;
 
 const CLUSTER: u64 = 77;
 
@@ -37,9 +37,9 @@ pub(crate) struct Known {
     /// Parts of splits that were reported.
     pub(crate) reported: Vec<Vec<metapb::Region>>,
     /// The total traffic reported in region heartbeats.
-    pub(crate) regions_told: Told,
+    pub(crate) regions_told: ReportedLoad,
     /// The same of the store's heartbeats.
-    pub(crate) store_told: Told,
+    pub(crate) store_told: ReportedLoad,
     /// The slow score of the last heartbeat of the store.
     pub(crate) slow_score: u64,
     /// From which size, requests and bytes a second on it splits regions.

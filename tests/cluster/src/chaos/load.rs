@@ -89,7 +89,7 @@ impl History {
         action: Action,
     ) -> Outcome {
         let begin = self.now();
-        let done = carry_out(client, key, &action).await;
+        let done = execute(client, key, &action).await;
         let end = self.now();
         let outcome = match &done {
             Ok(outcome) => outcome.clone(),
@@ -119,7 +119,7 @@ impl History {
     }
 }
 
-async fn carry_out(client: &RawClient, key: &str, action: &Action) -> Result<Outcome, Error> {
+async fn execute(client: &RawClient, key: &str, action: &Action) -> Result<Outcome, Error> {
     let key = key.to_owned();
     Ok(match action {
         Action::Get => Outcome::Found(client.get(key).await?.map(text)),

@@ -74,7 +74,7 @@ macro_rules! methods {
             }
 
             /// Decodes a response and classifies it as the production client does.
-            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Told, Failure> {
+            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Answered, Failure> {
                 match self {
                     $(Method::$name => {
                         let decoded = <$request as Ask>::Response::decode(bytes.clone());
@@ -108,37 +108,37 @@ macro_rules! methods {
 }
 
 methods!(
-    Get: kvrpcpb::RawGetRequest => Told::Get,
-    Put: kvrpcpb::RawPutRequest => |_| Told::Done,
-    Delete: kvrpcpb::RawDeleteRequest => |_| Told::Done,
-    Swap: kvrpcpb::RawCasRequest => Told::Swap,
-    Append: store::RawAppendRequest => Told::Append,
-    Increment: store::RawIncrementRequest => Told::Increment,
-    Scan: kvrpcpb::RawScanRequest => Told::Scan,
-    BatchGet: kvrpcpb::RawBatchGetRequest => Told::BatchGet,
-    BatchPut: kvrpcpb::RawBatchPutRequest => |_| Told::Done,
-    DeleteRange: kvrpcpb::RawDeleteRangeRequest => Told::DeleteRange,
-    Together: store::RawWriteRequest => |it| Told::Together(it.outcome),
+    Get: kvrpcpb::RawGetRequest => Answered::Get,
+    Put: kvrpcpb::RawPutRequest => |_| Answered::Done,
+    Delete: kvrpcpb::RawDeleteRequest => |_| Answered::Done,
+    Swap: kvrpcpb::RawCasRequest => Answered::Swap,
+    Append: store::RawAppendRequest => Answered::Append,
+    Increment: store::RawIncrementRequest => Answered::Increment,
+    Scan: kvrpcpb::RawScanRequest => Answered::Scan,
+    BatchGet: kvrpcpb::RawBatchGetRequest => Answered::BatchGet,
+    BatchPut: kvrpcpb::RawBatchPutRequest => |_| Answered::Done,
+    DeleteRange: kvrpcpb::RawDeleteRangeRequest => Answered::DeleteRange,
+    Together: store::RawWriteRequest => |it| Answered::Together(it.outcome),
     // The callers of these methods decode the responses themselves.
-    Locking: store::RawLockingRequest => |_| Told::Done,
-    TransactionGet: kvrpcpb::GetRequest => |_| Told::Done,
-    Prewrite: kvrpcpb::PrewriteRequest => |_| Told::Done,
-    Commit: kvrpcpb::CommitRequest => |_| Told::Done,
-    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Told::Done,
-    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Told::Done,
-    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| Told::Done,
-    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Told::Done,
-    ScanLock: kvrpcpb::ScanLockRequest => |_| Told::Done,
-    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Told::Done,
-    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Told::Done,
-    ResolveLock: kvrpcpb::ResolveLockRequest => |_| Told::Done,
-    Export: backup::ExportRegionRequest => |_| Told::Done,
-    Restore: backup::RestoreFileRequest => |_| Told::Done,
+    Locking: store::RawLockingRequest => |_| Answered::Done,
+    TransactionGet: kvrpcpb::GetRequest => |_| Answered::Done,
+    Prewrite: kvrpcpb::PrewriteRequest => |_| Answered::Done,
+    Commit: kvrpcpb::CommitRequest => |_| Answered::Done,
+    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Answered::Done,
+    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Answered::Done,
+    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| Answered::Done,
+    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Answered::Done,
+    ScanLock: kvrpcpb::ScanLockRequest => |_| Answered::Done,
+    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Answered::Done,
+    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Answered::Done,
+    ResolveLock: kvrpcpb::ResolveLockRequest => |_| Answered::Done,
+    Export: backup::ExportRegionRequest => |_| Answered::Done,
+    Restore: backup::RestoreFileRequest => |_| Answered::Done,
 );
 
 /// A store's successful response.
 #[derive(Clone, Debug)]
-pub(crate) enum Told {
+pub(crate) enum Answered {
     /// The request succeeded and returns no data.
     Done,
     Get(kvrpcpb::RawGetResponse),

@@ -14,7 +14,7 @@ use tinykv_proto::store;
 use tinykv_checker::{Action, Operation, Outcome, Value};
 
 use super::super::workload::Wanted;
-use super::message::{Asked, Told};
+use super::message::{Answered, Asked};
 use super::together;
 
 /// A workload request in progress.
@@ -135,7 +135,7 @@ impl Task {
     /// more calls remain.
     pub(super) fn on_told(
         &mut self,
-        told: Told,
+        told: Answered,
         route: &Route,
         span: Span,
         keys: &[String],
@@ -144,21 +144,21 @@ impl Task {
             (Task::One { key, action }, told) => {
                 vec![span.operation(key, action.clone(), outcome(told), false)]
             }
-            (Task::Together(actions), Told::Together(answer)) => {
+            (Task::Together(actions), Answered::Together(answer)) => {
                 span.together(actions, together::outcomes(actions, &answer))
             }
-            (Task::Scan(pages), Told::Scan(response)) => {
+            (Task::Scan(pages), Answered::Scan(response)) => {
                 let asked = pages.request(route);
                 pages.on_answer(route, response);
                 let visited = visited(asked, pages.rest());
                 span.reads(&in_range(keys, &visited), &pages.page)
             }
-            (Task::BatchGet(parts), Told::BatchGet(response)) => {
+            (Task::BatchGet(parts), Answered::BatchGet(response)) => {
                 let names: Vec<String> = parts.take().iter().map(text).collect();
                 span.reads(&names, &response.pairs)
             }
-            (Task::BatchPut(parts), Told::Done) => span.puts(parts.take(), &Outcome::Done),
-            (Task::Remove(removal), Told::DeleteRange(response)) => {
+            (Task::BatchPut(parts), Answered::Done) => span.puts(parts.take(), &Outcome::Done),
+            (Task::Remove(removal), Answered::DeleteRange(response)) => {
                 let asked = removal.request(route);
                 removal.on_answer(route, response);
                 let visited = (asked.start_key, asked.end_key);
@@ -301,16 +301,18 @@ fn asked(key: &str, action: &Action) -> Asked {
     }
 }
 
-fn outcome(told: Told) -> Outcome {
+fn outcome(told: Answered) -> Outcome {
     match told {
-        Told::Get(response) => Outcome::Found((!response.not_found).then(|| text(&response.value))),
-        Told::Done => Outcome::Done,
-        Told::Swap(response) => Outcome::Swapped {
+        Answered::Get(response) => {
+            Outcome::Found((!response.not_found).then(|| text(&response.value)))
+        }
+        Answered::Done => Outcome::Done,
+        Answered::Swap(response) => Outcome::Swapped {
             swapped: response.succeed,
             previous: (!response.previous_not_exist).then(|| text(&response.previous_value)),
         },
-        Told::Append(response) => Outcome::Appended(response.length),
-        Told::Increment(response) => Outcome::Sum(response.value),
+        Answered::Append(response) => Outcome::Appended(response.length),
+        Answered::Increment(response) => Outcome::Sum(response.value),
         other => panic!("one operation is answered by {other:?}"),
     }
 }

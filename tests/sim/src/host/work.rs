@@ -147,22 +147,22 @@ impl<S: StateMachine> Host<S> {
             running.inbox.is_empty(),
             "the shard left events in its inbox"
         );
-        self.carry_out(context, effects)?;
+        self.execute(context, effects)?;
         self.check_progress(context)
     }
 
-    pub(super) fn carry_out(
+    pub(super) fn execute(
         &mut self,
         context: &mut Context,
         effects: Effects<S::Reply>,
     ) -> Result<(), HostError> {
         let applied = self.applied_as_leader(&effects.observed);
-        effects.carry_out(|effect| self.carry_out_one(context, effect))?;
+        effects.execute(|effect| self.execute_one(context, effect))?;
         self.check_acknowledged(context, &applied)?;
         self.start_sync(context)
     }
 
-    fn carry_out_one(
+    fn execute_one(
         &mut self,
         context: &mut Context,
         effect: Effect<S::Reply>,

@@ -7,7 +7,7 @@ use tinykv_process::identity::Role;
 use tinykv_proto::pdpb::pd_server::Pd;
 use tinykv_proto::placement::members_server::Members;
 use tinykv_proto::placement::placement_server::Placement;
-use tinykv_proto::{ASKER_METADATA, ASKER_RAW, pdpb};
+use tinykv_proto::{KEY_VIEW_METADATA, KEY_VIEW_RAW, pdpb};
 use tinykv_replica::StoreId;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -15,7 +15,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Status};
 
 use super::super::envelope::{identity, starts};
-use super::super::event::Asker;
+use super::super::event::Caller;
 use super::member::{Said, tell};
 use super::{Question, Reply};
 
@@ -32,13 +32,13 @@ impl Streams {
     /// that sends the stream's responses.
     pub(super) fn send(
         &mut self,
-        from: Asker,
+        from: Caller,
         request: pdpb::RegionHeartbeatRequest,
         cluster_id: u64,
         service: Service,
         answers: mpsc::UnboundedSender<Said>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let Asker::Store { id, life } = from else {
+        let Caller::Store { id, life } = from else {
             return None;
         };
         let header = header(from, cluster_id);
@@ -78,9 +78,9 @@ impl Streams {
 }
 
 /// Builds the request header that identifies the sender, as its connection would.
-fn header(from: Asker, cluster_id: u64) -> Option<pdpb::RequestHeader> {
+fn header(from: Caller, cluster_id: u64) -> Option<pdpb::RequestHeader> {
     let (sender, process) = match from {
-        Asker::Store { id, life } => {
+        Caller::Store { id, life } => {
             let process = starts(id, life).last().process;
             (Some(identity(id, Role::Store, life)), process)
         }
@@ -99,14 +99,14 @@ fn header(from: Asker, cluster_id: u64) -> Option<pdpb::RequestHeader> {
 /// Calls the service and returns its response.
 pub(super) async fn answer(
     service: &Service,
-    from: Asker,
+    from: Caller,
     cluster_id: u64,
     question: Question,
 ) -> Reply {
     let was_locating = matches!(question, Question::Locate(_));
     let header = header(from, cluster_id);
     let answered = match &from {
-        Asker::Store { .. } | Asker::Client(_) => ask(service, from, header, question).await,
+        Caller::Store { .. } | Caller::Client(_) => ask(service, from, header, question).await,
         _ => answer_admin(service, question).await,
     };
     match answered {
@@ -128,7 +128,7 @@ macro_rules! call {
 /// Serves a request from a store or client.
 async fn ask(
     service: &Service,
-    from: Asker,
+    from: Caller,
     header: Option<pdpb::RequestHeader>,
     question: Question,
 ) -> Result<Reply, Status> {
@@ -154,9 +154,9 @@ async fn ask(
         }
         Question::Locate(it) => {
             let mut request = Request::new(said!(it));
-            if let Asker::Client(_) = from {
-                let raw = ASKER_RAW.parse().expect("it is ASCII");
-                request.metadata_mut().insert(ASKER_METADATA, raw);
+            if let Caller::Client(_) = from {
+                let raw = KEY_VIEW_RAW.parse().expect("it is ASCII");
+                request.metadata_mut().insert(KEY_VIEW_METADATA, raw);
             }
             Reply::Region(service.get_region(request).await?.into_inner())
         }

@@ -20,7 +20,7 @@ use tinykv_replica::{AdminAction, Event, Region, StoreId};
 use tokio::sync::mpsc;
 
 use super::super::envelope::{identity, starts};
-use super::super::event::{Asked, Asker, Context};
+use super::super::event::{Asked, Caller, Context};
 use super::super::host::{Host, HostError, Work};
 use super::super::process::{AnyHost, Process};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
@@ -60,9 +60,9 @@ pub(super) struct Life {
 
 /// The result of one of the core's tasks.
 pub(super) enum Said {
-    Reply(Asker, u64, Box<Reply>),
+    Reply(Caller, u64, Box<Reply>),
     /// Allocated timestamps, and whether the member knew the time when it allocated them.
-    Timestamps(Asker, u64, pdpb::TsoResponse, bool),
+    Timestamps(Caller, u64, pdpb::TsoResponse, bool),
     /// The process must exit.
     Failure(Failure),
 }
@@ -174,7 +174,7 @@ impl Member {
         for (waiter, outcome) in std::mem::take(&mut running.outcomes) {
             life.runtime.on_outcome(waiter, &outcome);
         }
-        let from = Asker::Member {
+        let from = Caller::Member {
             id: self.host.id,
             life: self.host.life,
         };

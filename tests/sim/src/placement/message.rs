@@ -5,7 +5,7 @@
 //! knows which call a response belongs to. A member that is not the leader reports this as the
 //! call's status. The bootstrap sends commands, which the log encodes.
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_placement::convert::region_to_proto;
 use tinykv_placement::schedule::Manual;
@@ -177,13 +177,13 @@ pub(crate) fn request(region: GroupId, request: Manual) -> placement::AddOperato
 /// found.
 pub(crate) fn located(
     found: Option<(Region, Option<Peer>)>,
-    asker: Asker,
+    key_view: KeyView,
 ) -> pdpb::GetRegionResponse {
     let Some((region, leader)) = found else {
         return pdpb::GetRegionResponse::default();
     };
     pdpb::GetRegionResponse {
-        region: region_to_proto(&region, asker),
+        region: region_to_proto(&region, key_view),
         leader: leader.map(peer_to_proto),
         ..pdpb::GetRegionResponse::default()
     }

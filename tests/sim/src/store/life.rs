@@ -30,7 +30,7 @@ use tinykv_store::regions::load_split::watch::Thresholds;
 use tinykv_store::serve::Calls;
 
 use super::super::envelope::{CLUSTER, starts};
-use super::super::event::{Asker, Context};
+use super::super::event::{Caller, Context};
 use super::super::host::{Host, Running};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::watched::Watched;
@@ -42,7 +42,7 @@ use super::{FIRST_STORE, address};
 const INTERVALS: Intervals = Intervals {
     store_heartbeat_max: Duration::from_millis(400),
     region_at_rest_s: 2,
-    region_under_way: Duration::from_millis(150),
+    region_in_progress: Duration::from_millis(150),
     down_after: Duration::from_secs(1),
     order_time_max: Duration::from_secs(2),
     orphan_search: Duration::from_millis(500),
@@ -137,7 +137,7 @@ impl Life {
             set_clocks(&self.platform.env, context, host);
             let (id, life) = (host.id, host.life);
             self.runtime
-                .run(context, host, Asker::Store { id, life }, note);
+                .run(context, host, Caller::Store { id, life }, note);
         }
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.take()
@@ -229,7 +229,7 @@ async fn join(
     };
     if reporting.register(&card).await? {
         if log_was_damaged {
-            reporting.tell_new_peers().await?;
+            reporting.announce_new_peers().await?;
         }
         for (name, task) in services.tasks(reporting, 0, Thresholds::default()) {
             reporting.platform.spawn(name, task);

@@ -165,7 +165,7 @@ impl Runtime for SimPlatform {
 
     fn spawn(&self, _name: &'static str, task: PlatformFuture<'static, ()>) {
         let task = match self.writes.current() {
-            Some(mark) => self.writes.carry_out(mark, task),
+            Some(mark) => self.writes.execute(mark, task),
             None => task,
         };
         self.syscalls.make(Syscall::Spawn(task));

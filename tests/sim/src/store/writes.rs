@@ -29,7 +29,7 @@ impl Writes {
     }
 
     /// Wraps `task` so that `mark` is current whenever the task is polled.
-    pub(super) fn carry_out(
+    pub(super) fn execute(
         self: &Arc<Writes>,
         mark: Mark,
         mut task: PlatformFuture<'static, ()>,

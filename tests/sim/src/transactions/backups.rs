@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_backup::{Place, add, file};
-use tinykv_keys::{Asker, Bounds};
+use tinykv_keys::{Bounds, KeyView};
 use tinykv_proto::backup::{ExportRegionRequest, Family, File, Part, RestoreFileRequest, Tally};
 
 use super::net::{GaveUp, Net};
@@ -169,7 +169,7 @@ impl Backups {
                     keeps_values: self.net.now().as_micros().is_multiple_of(2),
                     ..Default::default()
                 };
-                let answer = self.net.call_by(Asker::Encoded, key, request).await?;
+                let answer = self.net.call_by(KeyView::Encoded, key, request).await?;
                 add(&mut tally, &answer.tally.unwrap_or_default());
                 key = answer.resume_key;
             }

@@ -12,7 +12,7 @@ use tinykv_client::routing::{Point, Route};
 use tinykv_client::simulation::Host;
 use tinykv_client::wire::Ask;
 use tinykv_isolation::history::History;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::Notify;
@@ -187,7 +187,7 @@ impl Host for ClientHost {
         let Point::At(key) = point else {
             panic!("the workload does not scan backwards");
         };
-        Box::pin(self.net.locate(Asker::Encoded, key))
+        Box::pin(self.net.locate(KeyView::Encoded, key))
     }
 
     fn send<'a>(

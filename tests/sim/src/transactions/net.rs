@@ -10,7 +10,7 @@ use tinykv_client::retry::{Access, Call, Failure, LookupFailure, Step, Target};
 use tinykv_client::routing::{Point, Route, Routes};
 use tinykv_client::wire::{self, Ask};
 use tinykv_env::Prng;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
@@ -34,7 +34,7 @@ pub(crate) enum Syscall {
     /// Sends a request to a store.
     Send(StoreId, Packet, oneshot::Sender<Result<Bytes, Failure>>),
     /// Looks up the region that holds a key.
-    Locate(Asker, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
+    Locate(KeyView, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
     /// Requests a timestamp from placement.
     Draw(oneshot::Sender<u64>),
     Sleep(Duration, oneshot::Sender<()>),
@@ -176,21 +176,21 @@ impl Net {
     where
         R: Ask + Clone + Into<Asked>,
     {
-        self.call_by(Asker::Encoded, Bytes::from(key.to_owned()), request)
+        self.call_by(KeyView::Encoded, Bytes::from(key.to_owned()), request)
             .await
     }
 
     /// Sends a request like `call`, for either a raw or a transactional key.
     pub(super) async fn call_by<R>(
         self: &Arc<Net>,
-        asker: Asker,
+        key_view: KeyView,
         key: Bytes,
         request: R,
     ) -> Result<R::Response, GaveUp>
     where
         R: Ask + Clone + Into<Asked>,
     {
-        let view = usize::from(asker == Asker::Raw);
+        let view = usize::from(key_view == KeyView::Raw);
         let point = Point::At(key.clone());
         let seed = self.state().random.next_u64();
         let mut call = Call::new(Access::Read, point, self.now(), DEADLINE, seed);
@@ -203,7 +203,7 @@ impl Net {
                 Step::GiveUp(_) => return Err(GaveUp),
                 Step::Wait { until } => self.sleep(until.saturating_sub(now)).await,
                 Step::Locate { .. } => {
-                    let located = self.locate(asker, &key).await;
+                    let located = self.locate(key_view, &key).await;
                     call.on_located(&mut self.state().routes[view], located, now);
                 }
                 Step::FindStore { store, .. } => {
@@ -314,12 +314,16 @@ impl Net {
     }
 
     /// Asks placement for the route of a key.
-    pub(super) async fn locate(&self, asker: Asker, key: &Bytes) -> Result<Route, LookupFailure> {
+    pub(super) async fn locate(
+        &self,
+        key_view: KeyView,
+        key: &Bytes,
+    ) -> Result<Route, LookupFailure> {
         let found = self
-            .ask(|done| Syscall::Locate(asker, key.clone(), done))
+            .ask(|done| Syscall::Locate(key_view, key.clone(), done))
             .await;
-        let region = match asker {
-            Asker::Raw => found.region,
+        let region = match key_view {
+            KeyView::Raw => found.region,
             _ => found.region.map(wire::decode_bounds),
         };
         let route = region.and_then(|it| wire::route(it, found.leader.as_ref()));

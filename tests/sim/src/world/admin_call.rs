@@ -6,7 +6,7 @@ use tinykv_proto::placement::{
 };
 use tinykv_replica::StoreId;
 
-use super::super::event::Asker;
+use super::super::event::Caller;
 use super::super::faults::AdminCall;
 use super::super::placement::Question;
 use super::World;
@@ -28,7 +28,7 @@ impl World {
                 ..ScatterRequest::default()
             }),
         };
-        self.context.ask(Asker::Operator, to, 0, question);
+        self.context.ask(Caller::Operator, to, 0, question);
         true
     }
 }

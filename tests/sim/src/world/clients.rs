@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::retry::Failure;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_replica::{Peer, Region, StoreId};
 
 use tinykv_checker::Action;
@@ -155,7 +155,10 @@ impl World {
         if !self.members.is_empty() {
             return self.ask_to_locate(client, attempt, key);
         }
-        let route = located(self.omniscience(|region| region.contains(&key)), Asker::Raw);
+        let route = located(
+            self.omniscience(|region| region.contains(&key)),
+            KeyView::Raw,
+        );
         let next = self.clients[client].on_route(self.context.now(), attempt, route);
         self.next(client, next);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_raft::{GroupId, LeaderPriority};
 use tinykv_replica::{PeerRole, Region};
 use tinykv_store::context::convert::region_to_proto;
@@ -174,7 +174,7 @@ impl World {
             let told = lost.filter_map(|(group, status)| {
                 let successor = || newest.values().find(|it| it.contains(&status.start));
                 let region = newest.get(&group).or_else(successor)?;
-                Some((group, region_to_proto(region, Asker::Stored)?))
+                Some((group, region_to_proto(region, KeyView::Stored)?))
             });
             let told: Vec<_> = told.collect();
             for (group, known) in told {

@@ -9,7 +9,7 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Birth, Event, Peer, Region, RegionEpoch, RegionState, StoreId};
 
 use super::super::envelope::incarnation;
-use super::super::event::{Asker, SimEvent};
+use super::super::event::{Caller, SimEvent};
 use super::super::network::Weather;
 use super::super::placement::Question;
 use super::super::store::{FIRST_STORE, address, store_id};
@@ -150,7 +150,7 @@ impl World {
         if is_due && let Some(member) = self.serving_member() {
             self.founding.told_at = Some(now);
             let question = Question::Command(command);
-            self.context.ask(Asker::Operator, member, 0, question);
+            self.context.ask(Caller::Operator, member, 0, question);
         }
         self.context.schedule.after(FOUND_INTERVAL, SimEvent::Found);
     }

@@ -10,7 +10,7 @@ use tinykv_proto::placement::{self, ChangeMembersRequest, JoinRequest};
 use tinykv_raft::PeerId;
 use tinykv_replica::{PeerRole, Region, StoreId};
 
-use super::super::event::{Asker, SimEvent};
+use super::super::event::{Caller, SimEvent};
 use super::super::host::Host;
 use super::super::placement::{GROUP, Member, Question, url_of};
 use super::{World, index_of};
@@ -87,13 +87,13 @@ impl World {
             let add = Change::Add(placement::NewMember { name, url });
             let call = newcomer as u64 + 1;
             self.context
-                .ask(Asker::Operator, member, call, request(add));
+                .ask(Caller::Operator, member, call, request(add));
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
             let question = Question::Join(JoinRequest { name, url });
-            let asker = Asker::Newcomer(newcomer);
-            self.context.ask(asker, member, 0, question);
+            let caller = Caller::Newcomer(newcomer);
+            self.context.ask(caller, member, 0, question);
         }
     }
 
@@ -152,7 +152,7 @@ impl World {
         self.context
             .trace(format_args!("member {leaves} is to leave"));
         let remove = request(Change::Remove(leaves.0));
-        self.context.ask(Asker::Operator, leader, 0, remove);
+        self.context.ask(Caller::Operator, leader, 0, remove);
         // R11: a member may restart after the removal is recorded but before the Raft group
         // changes.
         for member in [leader, leaves] {

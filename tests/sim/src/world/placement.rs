@@ -9,7 +9,7 @@ use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
-use super::super::event::{Asked, Asker, SimEvent, Told};
+use super::super::event::{Asked, Caller, PlacementResponse, SimEvent};
 use super::super::placement::{Question, Reply, request};
 use super::{World, index_of};
 
@@ -46,8 +46,8 @@ impl World {
         self.settle(to, outcome)
     }
 
-    pub(super) fn on_told(&mut self, told: Told) -> Result<(), String> {
-        if let Asker::Store { id, life } | Asker::Member { id, life } = told.to {
+    pub(super) fn on_told(&mut self, told: PlacementResponse) -> Result<(), String> {
+        if let Caller::Store { id, life } | Caller::Member { id, life } = told.to {
             let now = self.context.now();
             let host = self.host(id);
             if host.life() != life || !host.is_running() {
@@ -55,36 +55,36 @@ impl World {
             }
             let paused_until = host.computer().paused_until;
             if paused_until > now {
-                let again = SimEvent::Told(Box::new(told));
+                let again = SimEvent::PlacementResponse(Box::new(told));
                 self.context.schedule.after(paused_until - now, again);
                 return Ok(());
             }
         }
-        let Told {
+        let PlacementResponse {
             to,
             by,
             call,
             reply,
         } = told;
         match to {
-            Asker::Store { id, .. } => {
+            Caller::Store { id, .. } => {
                 let store = &mut self.stores[index_of(id)];
                 let outcome = store.on_told(&mut self.context, by, call, reply);
                 self.settle(id, outcome)
             }
-            Asker::Client(client) => self.on_told_client(client, by, call, reply),
-            Asker::Member { id, .. } => {
+            Caller::Client(client) => self.on_told_client(client, by, call, reply),
+            Caller::Member { id, .. } => {
                 let Some(index) = self.member_index(id) else {
                     return Ok(());
                 };
                 let outcome = self.members[index].on_reply(&mut self.context, call, reply);
                 self.settle(id, outcome)
             }
-            Asker::Newcomer(newcomer) => match reply {
+            Caller::Newcomer(newcomer) => match reply {
                 Reply::Joined(response) => self.on_joined(newcomer, response),
                 _ => Ok(()),
             },
-            Asker::Operator => match reply {
+            Caller::Operator => match reply {
                 Reply::MembersChanged(response) => {
                     self.on_members_changed(call, response);
                     Ok(())
@@ -176,7 +176,7 @@ impl World {
         if self.context.random.chance(8) {
             self.contacts[client].turn_to(None);
         }
-        let asker = Asker::Client(client);
+        let caller = Caller::Client(client);
         if let Some(member) = self.contacts[client].believed() {
             if let Question::Locate(_) = question {
                 self.context.detail(format_args!(
@@ -185,9 +185,9 @@ impl World {
             }
             if self.context.random.chance(8) {
                 let who = Question::Members(pdpb::GetMembersRequest::default());
-                self.context.ask(asker, member, call, who);
+                self.context.ask(caller, member, call, who);
             }
-            self.context.ask(asker, member, call, question);
+            self.context.ask(caller, member, call, question);
         }
     }
 
@@ -199,7 +199,7 @@ impl World {
         self.context
             .trace(format_args!("request for group {region}: {wanted:?}"));
         let question = Question::Operate(request(region, wanted));
-        self.context.ask(Asker::Operator, member, 0, question);
+        self.context.ask(Caller::Operator, member, 0, question);
         true
     }
 

@@ -1,6 +1,6 @@
 //! Runs the bank: sends its tellers' requests, and delivers their responses and timers.
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::space;
 use tinykv_proto::pdpb;
 use tinykv_replica::Region;
@@ -68,12 +68,12 @@ impl World {
                     context.schedule.after(*delay, call);
                 }
             }
-            Syscall::Locate(asker, key, done) => {
-                let holds = |region: &Region| match asker {
-                    Asker::Raw => space::bounds(region).contains_raw(&key),
+            Syscall::Locate(key_view, key, done) => {
+                let holds = |region: &Region| match key_view {
+                    KeyView::Raw => space::bounds(region).contains_raw(&key),
                     _ => space::bounds(region).contains_encoded(&key),
                 };
-                let told = located(self.omniscience(holds), asker);
+                let told = located(self.omniscience(holds), key_view);
                 let _gave_up_waiting = done.send(told);
             }
             Syscall::Draw(done) => {

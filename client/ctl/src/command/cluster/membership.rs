@@ -117,9 +117,9 @@ impl Add {
         {
             Some(Standing::Voting) => Stage::Done,
             Some(Standing::Invited) => {
-                Stage::UnderWay(vec![format!("the process of {name} has not joined yet")])
+                Stage::InProgress(vec![format!("the process of {name} has not joined yet")])
             }
-            Some(Standing::Joining) => Stage::UnderWay(vec![format!("{name} is catching up")]),
+            Some(Standing::Joining) => Stage::InProgress(vec![format!("{name} is catching up")]),
             Some(Standing::Leaving) | None => Stage::CalledOff(format!("{name} was removed")),
         }
     }
@@ -136,7 +136,7 @@ impl Remove {
             let not_yet = format!("{name} has not left");
             let id = seat.id;
             let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == id) {
-                true => Stage::UnderWay(vec![format!("{name} is leaving")]),
+                true => Stage::InProgress(vec![format!("{name} is leaving")]),
                 false => Stage::Done,
             };
             let look = async || change(&link, None).await;
@@ -160,7 +160,7 @@ impl Leader {
             false if began.elapsed() > global.call_timeout() => {
                 Stage::CalledOff(format!("{name} did not become leader: see `member list`"))
             }
-            false => Stage::UnderWay(Vec::new()),
+            false => Stage::InProgress(Vec::new()),
         };
         let transfer = async || change(&link, Some(Change::TransferTo(seat.id))).await;
         let seats = watch(

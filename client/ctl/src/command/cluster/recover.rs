@@ -80,7 +80,7 @@ impl Recover {
                 let sentence = "nothing was changed; give --yes to execute this plan";
                 return Err(Failure::Refused(sentence.to_owned()));
             }
-            let done = plan.carry_out();
+            let done = plan.execute();
             done.map_err(|failure| Failure::Refused(failure.to_string()))?;
             report.recovered = true;
         }

@@ -19,7 +19,7 @@ pub(crate) enum Stage {
     /// The operation has finished.
     Done,
     /// The operation is in progress. The lines describe the remaining work, then any blockers.
-    UnderWay(Vec<String>),
+    InProgress(Vec<String>),
     /// The operation will not finish, for the given reason.
     CalledOff(String),
 }
@@ -28,7 +28,7 @@ impl Stage {
     /// Creates an in-progress stage from the remaining work `left` and the blockers `by`.
     pub(crate) fn blocked(left: String, by: &[String]) -> Stage {
         let by = by.iter().map(|by| format!("blocked: {by}"));
-        Stage::UnderWay(std::iter::once(left).chain(by).collect())
+        Stage::InProgress(std::iter::once(left).chain(by).collect())
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn watch<P>(
         let lines = match stage(&progress) {
             Stage::Done => return Ok(progress),
             Stage::CalledOff(sentence) => return Err(Failure::Refused(sentence)),
-            Stage::UnderWay(lines) => lines,
+            Stage::InProgress(lines) => lines,
         };
         for line in lines.iter().filter(|line| !shown.contains(*line)) {
             output::note(line);

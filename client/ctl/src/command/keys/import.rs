@@ -41,7 +41,7 @@ use check::Checked;
 use choices::Reading;
 use done::Done;
 use fate::Fate;
-use read::{Batch, Plan, Told};
+use read::{Batch, Plan, ReaderEvent};
 use source::Source;
 use target::Target;
 use window::Window;
@@ -180,8 +180,8 @@ struct Running {
 impl Running {
     /// Reads and writes batches until the input ends or the import is stopped. Returns once no
     /// batch is in flight.
-    async fn drive(&mut self, mut batches: mpsc::Receiver<Told>, mut signals: Signals) {
-        let mut under_way = FuturesUnordered::new();
+    async fn drive(&mut self, mut batches: mpsc::Receiver<ReaderEvent>, mut signals: Signals) {
+        let mut in_progress = FuturesUnordered::new();
         let mut next: Option<Batch> = None;
         let mut more = true;
         loop {
@@ -192,28 +192,28 @@ impl Running {
             if let Some(batch) = next.take() {
                 if self.window.admits(&batch) {
                     self.window.start(&batch);
-                    under_way.push(self.target.clone().write(batch, self.resend));
+                    in_progress.push(self.target.clone().write(batch, self.resend));
                 } else {
                     next = Some(batch);
                 }
             }
-            if !more && next.is_none() && under_way.is_empty() {
+            if !more && next.is_none() && in_progress.is_empty() {
                 return;
             }
             tokio::select! {
-                Some((batch, fate)) = under_way.next() => {
+                Some((batch, fate)) = in_progress.next() => {
                     self.window.finish(&batch);
                     self.on_written(&batch, fate);
                 }
                 read = batches.recv(), if more && next.is_none() => match read {
-                    Some(Told::Batch(mut batch)) => {
+                    Some(ReaderEvent::Batch(mut batch)) => {
                         self.account.leave_out_expired(&mut batch);
                         next = Some(batch);
                     }
-                    Some(Told::Problem(problem)) => {
+                    Some(ReaderEvent::Problem(problem)) => {
                         self.end_with(Failure::Refused(problem.to_string()));
                     }
-                    Some(Told::Layout(outcome)) => self.warnings = outcome.warnings,
+                    Some(ReaderEvent::Layout(outcome)) => self.warnings = outcome.warnings,
                     None => more = false,
                 },
                 () = signals.next(), if more => {

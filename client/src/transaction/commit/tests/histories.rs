@@ -4,7 +4,7 @@
 use super::model::{Store, TTL_MS};
 use super::*;
 use crate::retry::Random;
-use crate::transaction::fate::{Asker, Decision};
+use crate::transaction::fate::{Decision, Requester};
 
 const ACCOUNTS: u64 = 4;
 const CLIENTS: u64 = 4;
@@ -94,13 +94,13 @@ impl World {
     }
 
     /// Resolves a lock as `LockResolver` does. Returns whether the transaction may continue.
-    fn settle(&mut self, asker: Asker, met: &mut Met, lock: &Lock) -> bool {
+    fn settle(&mut self, requester: Requester, met: &mut Met, lock: &Lock) -> bool {
         let now = self.timestamp();
         let since = *met.since.get_or_insert(now);
-        let caller = asker.pushes_beyond();
+        let caller = requester.pushes_beyond();
         let fate = self.store.fate(lock, caller, now, lock.is_expired(now));
         let waited = Duration::from_millis(now.unix_ms() - since.unix_ms());
-        match asker.decide(lock, fate, now, waited) {
+        match requester.decide(lock, fate, now, waited) {
             Decision::PassOver => {
                 self.seen.passed_over += 1;
                 met.passed.push(lock.start);
@@ -128,7 +128,7 @@ impl World {
                     .read(&key(account), version, &met.passed, &met.committed);
                 match read {
                     Ok(value) => break value,
-                    Err(lock) => assert!(self.settle(Asker::Reader(version), &mut met, &lock)),
+                    Err(lock) => assert!(self.settle(Requester::Reader(version), &mut met, &lock)),
                 }
             };
         }
@@ -155,13 +155,13 @@ impl Client {
     }
 
     /// Does the next thing.
-    fn go_on(&mut self, world: &mut World) {
+    fn visit_next(&mut self, world: &mut World) {
         if let Some(key) = self.keys.get(self.read.len()) {
             let (passed, committed) = (&self.met.passed, &self.met.committed);
             match world.store.read(key, self.start, passed, committed) {
                 Ok(value) => self.read.push(value),
                 Err(lock) => {
-                    let reader = Asker::Reader(self.start);
+                    let reader = Requester::Reader(self.start);
                     assert!(world.settle(reader, &mut self.met, &lock));
                 }
             }
@@ -177,7 +177,7 @@ impl Client {
         match self.commit.step() {
             Step::Lock => self.lock(world),
             Step::Settle(locks) => {
-                let writer = Asker::Writer(start);
+                let writer = Requester::Writer(start);
                 let mut locks = locks.iter();
                 match locks.all(|lock| world.settle(writer, &mut self.met, lock)) {
                     true => self.commit.on_settled(),
@@ -298,7 +298,7 @@ fn history(seed: u64) -> Seen {
             _ => {
                 let number = world.draw(CLIENTS) as usize;
                 if !clients[number].is_dead {
-                    clients[number].go_on(&mut world);
+                    clients[number].visit_next(&mut world);
                 }
             }
         }
@@ -316,7 +316,7 @@ fn history(seed: u64) -> Seen {
             let read = world.store.read(&own, version, &met.passed, &met.committed);
             match read {
                 Ok(value) => break value,
-                Err(lock) => assert!(world.settle(Asker::Reader(version), &mut met, &lock)),
+                Err(lock) => assert!(world.settle(Requester::Reader(version), &mut met, &lock)),
             }
         };
         // Each undetermined transaction counts at most once, as does one whose outcome is not yet

@@ -9,7 +9,7 @@ use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
 use tonic::Code;
 
 use crate::process::services::Services;
-use crate::serve::Told;
+use crate::serve::ErrorFields;
 use crate::serve::call::Call;
 
 /// Maximum delay that an `Empty` call may request.
@@ -17,7 +17,7 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Services {
     /// Executes one call and returns a response of the same type, or `None` if there is no call.
-    pub(super) async fn carry_out(&self, asked: Asked) -> Option<Answer> {
+    pub(super) async fn execute(&self, asked: Asked) -> Option<Answer> {
         Some(match asked {
             Asked::Get(request) => Answer::Get(self.respond_on_stream(request).await),
             Asked::Scan(request) => Answer::Scan(self.respond_on_stream(request).await),
@@ -95,12 +95,12 @@ impl Services {
                 Code::PermissionDenied | Code::Unauthenticated
             ) {
                 // Return no region error, because clients would retry the call.
-                return C::Response::from(Told {
+                return C::Response::from(ErrorFields {
                     region_error: None,
                     text: status.message().to_owned(),
                 });
             }
-            C::Response::from(Told {
+            C::Response::from(ErrorFields {
                 region_error: Some(errorpb::Error {
                     message: status.message().to_owned(),
                     ..errorpb::Error::default()

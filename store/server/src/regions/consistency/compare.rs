@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use tinykv_node::regions::checksum::Sum;
 
-use super::Told;
+use super::ReplicaReport;
 
 /// The result of comparing the replicas' checksums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compared {
     /// Each replica's report, ordered by peer id, and whether it differs from the majority of
     /// reported checksums. If there is no majority, every reported checksum counts as different.
-    pub replicas: Vec<(Told, bool)>,
+    pub replicas: Vec<(ReplicaReport, bool)>,
 }
 
 /// Compares the checksums that the replicas reported.
-pub fn compare(mut told: Vec<Told>) -> Compared {
+pub fn compare(mut told: Vec<ReplicaReport>) -> Compared {
     told.sort_by_key(|told| told.peer.id);
     let identity = |sum: &Sum| {
         let Sum {
@@ -36,7 +36,7 @@ pub fn compare(mut told: Vec<Told>) -> Compared {
         .iter()
         .find(|(_, count)| 2 * **count > all)
         .map(|(identity, _)| *identity);
-    let is_odd = |told: &Told| match &told.sum {
+    let is_odd = |told: &ReplicaReport| match &told.sum {
         Ok(sum) => Some(identity(sum)) != common,
         Err(_) => false,
     };
@@ -96,7 +96,7 @@ mod tests {
 
     /// Compares peers given as (id, CRC) pairs. A CRC of 0 means that the peer reported none.
     fn compared(crcs: &[(u64, u32)]) -> Compared {
-        let told = crcs.iter().map(|(id, crc32c)| Told {
+        let told = crcs.iter().map(|(id, crc32c)| ReplicaReport {
             peer: Peer::voter(PeerId(*id), StoreId(id * 10)),
             sum: match crc32c {
                 0 => Err("its store is down".to_owned()),

@@ -80,7 +80,7 @@ fn parts(sum: Result<Sum, String>) -> (Option<pb::Sum>, String) {
 fn told(refused: &NotChecked) -> pb::CheckRegionResponse {
     let refusal = match refused {
         NotChecked::NotLeader(_) => pb::Refusal::NotLeader,
-        NotChecked::UnderWay(_) | NotChecked::Busy => pb::Refusal::Busy,
+        NotChecked::InProgress(_) | NotChecked::Busy => pb::Refusal::Busy,
         NotChecked::UnknownRegion(_) => pb::Refusal::UnknownRegion,
         NotChecked::NotTaken { .. } => pb::Refusal::NotTaken,
     };

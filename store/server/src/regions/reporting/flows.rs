@@ -5,7 +5,7 @@
 //! busy enough to be reported sooner than idle ones. A region without requests costs one comparison
 //! per poll, causes no wakeup and is not reported early.
 //!
-//! A heartbeat reports the traffic since the previous one ([`Telling`]), with the interval that it
+//! A heartbeat reports the traffic since the previous one ([`FlowBaseline`]), with the interval that it
 //! covers. Intervals are reported in whole seconds, so a heartbeat within a second of the previous
 //! one omits the traffic, and the next one includes it. A leader's first heartbeat also omits it,
 //! because there is no baseline yet.
@@ -68,11 +68,11 @@ fn per_s(count: u64, time: Duration) -> u64 {
 
 /// The last reported traffic counters of a region or a store.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Telling {
+pub struct FlowBaseline {
     reported: Option<(Flow, Duration)>,
 }
 
-impl Telling {
+impl FlowBaseline {
     /// Returns the traffic since the last report, or `None` if there was no report or it is too
     /// recent.
     pub fn tell(&self, flow: Flow, now: Duration) -> Option<Interval> {
@@ -231,11 +231,11 @@ mod tests {
             requests,
             ..Flow::default()
         };
-        let mut telling = Telling::default();
-        assert_eq!(telling.tell(flow(5), SECOND), None, "since when?");
-        telling.note(flow(5), SECOND);
-        assert_eq!(telling.tell(flow(8), SECOND * 3 / 2), None, "too soon");
-        let told = telling.tell(flow(25), SECOND * 3).expect("time enough");
+        let mut baseline = FlowBaseline::default();
+        assert_eq!(baseline.tell(flow(5), SECOND), None, "since when?");
+        baseline.note(flow(5), SECOND);
+        assert_eq!(baseline.tell(flow(8), SECOND * 3 / 2), None, "too soon");
+        let told = baseline.tell(flow(25), SECOND * 3).expect("time enough");
         assert_eq!(told.flow, flow(20));
         assert_eq!((told.time, told.requests_per_s()), (SECOND * 2, 10));
         let proto = told.to_proto(Duration::from_millis(100_900));

@@ -33,7 +33,7 @@ pub(super) enum Task {
 
 /// The reason an order is not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NotCarriedOut {
+pub(super) enum NotExecuted {
     /// Placement did not accept the region's heartbeat.
     #[error("the heartbeat was refused: {0}")]
     HeartbeatRefused(String),
@@ -51,13 +51,13 @@ pub(super) fn order(
     response: &pdpb::RegionHeartbeatResponse,
     region: Option<&Region>,
     neighbour: impl Fn(GroupId) -> Option<Region>,
-) -> Result<Option<Order>, NotCarriedOut> {
+) -> Result<Option<Order>, NotExecuted> {
     if let Some(error) = response
         .header
         .as_ref()
         .and_then(|header| header.error.as_ref())
     {
-        return Err(NotCarriedOut::HeartbeatRefused(error.message.clone()));
+        return Err(NotExecuted::HeartbeatRefused(error.message.clone()));
     }
     let changes = match (&response.change_peer, &response.change_peer_v2) {
         (Some(one), _) => std::slice::from_ref(one),
@@ -86,7 +86,7 @@ fn change_peers(
     changes: &[pdpb::ChangePeer],
     for_epoch: Option<metapb::RegionEpoch>,
     region: Option<&Region>,
-) -> Result<AdminAction, NotCarriedOut> {
+) -> Result<AdminAction, NotExecuted> {
     let changes = changes.iter().map(|change| change_peer(change, region));
     Ok(AdminAction::ChangePeers {
         epoch: epoch(for_epoch),
@@ -97,8 +97,8 @@ fn change_peers(
 fn change_peer(
     change: &pdpb::ChangePeer,
     region: Option<&Region>,
-) -> Result<PeerChange, NotCarriedOut> {
-    let peer = change.peer.as_ref().ok_or(NotCarriedOut::NoPeer)?;
+) -> Result<PeerChange, NotExecuted> {
+    let peer = change.peer.as_ref().ok_or(NotExecuted::NoPeer)?;
     let id = PeerId(peer.id);
     let known = region.and_then(|region| region.peer(id));
     let role = known.map(|peer| peer.role);
@@ -114,9 +114,9 @@ fn change_peer(
     })
 }
 
-fn transfer_leader(transfer: &pdpb::TransferLeader) -> Result<AdminAction, NotCarriedOut> {
+fn transfer_leader(transfer: &pdpb::TransferLeader) -> Result<AdminAction, NotExecuted> {
     let to = transfer.peer.as_ref().or(transfer.peers.first());
-    let to = to.ok_or(NotCarriedOut::NoPeer)?;
+    let to = to.ok_or(NotExecuted::NoPeer)?;
     Ok(AdminAction::TransferLeader {
         to: Some(PeerId(to.id)),
     })
@@ -128,14 +128,14 @@ fn merge_into(
     merge: &pdpb::Merge,
     for_epoch: Option<metapb::RegionEpoch>,
     neighbour: impl Fn(GroupId) -> Option<Region>,
-) -> Result<AdminAction, NotCarriedOut> {
+) -> Result<AdminAction, NotExecuted> {
     let ordered = merge.target.as_ref();
     let id = GroupId(ordered.map_or(0, |target| target.id));
     let ordered = ordered.map(|target| epoch(target.region_epoch));
     let target = neighbour(id).filter(|here| Some(here.epoch) == ordered);
     Ok(AdminAction::Merge {
         epoch: epoch(for_epoch),
-        target: target.ok_or(NotCarriedOut::NoTarget(id))?,
+        target: target.ok_or(NotExecuted::NoTarget(id))?,
     })
 }
 
@@ -267,7 +267,7 @@ mod tests {
         );
         let no_peer = pdpb::ChangePeer::default();
         let refused = ordered(&[promote, no_peer]);
-        assert_eq!(refused, Err(NotCarriedOut::NoPeer), "all or nothing");
+        assert_eq!(refused, Err(NotExecuted::NoPeer), "all or nothing");
     }
 
     #[test]
@@ -325,7 +325,7 @@ mod tests {
         };
         assert_eq!(
             order(&refused, None, nobody).expect_err("refused"),
-            NotCarriedOut::HeartbeatRefused("stale term".to_owned())
+            NotExecuted::HeartbeatRefused("stale term".to_owned())
         );
         let to_nobody = pdpb::RegionHeartbeatResponse {
             transfer_leader: Some(pdpb::TransferLeader::default()),
@@ -333,7 +333,7 @@ mod tests {
         };
         assert_eq!(
             order(&to_nobody, None, nobody).expect_err("nobody"),
-            NotCarriedOut::NoPeer
+            NotExecuted::NoPeer
         );
     }
 
@@ -378,7 +378,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
-        let moved = Err(NotCarriedOut::NoTarget(GroupId(8)));
+        let moved = Err(NotExecuted::NoTarget(GroupId(8)));
         assert_eq!(order_for(4).map(|order| order.is_some()), moved);
         let gone = order(&merge_into(5), Some(&region()), nobody);
         assert_eq!(gone.map(|order| order.is_some()), moved);

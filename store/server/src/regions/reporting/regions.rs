@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Role};
@@ -14,8 +14,8 @@ use tinykv_replica::{
 };
 use tokio::sync::mpsc;
 
-use super::flows::Telling;
-use super::order::{NotCarriedOut, Order, Task, order};
+use super::flows::FlowBaseline;
+use super::order::{NotExecuted, Order, Task, order};
 use super::rhythm::Rhythm;
 use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
@@ -71,7 +71,7 @@ struct Reporter {
     /// The time at which each region last received an order.
     ordered: BTreeMap<GroupId, Duration>,
     /// The last reported traffic of each region led here.
-    reported: BTreeMap<GroupId, Telling>,
+    reported: BTreeMap<GroupId, FlowBaseline>,
 }
 
 type Heartbeats = mpsc::Sender<pdpb::RegionHeartbeatRequest>;
@@ -164,17 +164,17 @@ impl Reporter {
         let Some(mut heartbeat) = self.heartbeat(&status) else {
             return Sent::NotLedHere;
         };
-        let telling = self.tell_flow(group, now, &mut heartbeat);
+        let baseline = self.tell_flow(group, now, &mut heartbeat);
         if heartbeats.try_send(heartbeat).is_err() {
             return Sent::NoRoom;
         }
-        self.reported.insert(group, telling);
+        self.reported.insert(group, baseline);
         self.open_if_complete(&status);
         let after_order = self.context.intervals.order_time_max / 2;
         let ordered = self.ordered.get(&group);
         let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
-        let rhythm = match is_ordered || is_under_way(&status) {
-            true => Rhythm::UnderWay,
+        let rhythm = match is_ordered || is_in_progress(&status) {
+            true => Rhythm::InProgress,
             false if self.context.flows.is_busy(group) => Rhythm::Busy,
             false => Rhythm::AtRest,
         };
@@ -202,13 +202,13 @@ impl Reporter {
         group: GroupId,
         now: Duration,
         heartbeat: &mut pdpb::RegionHeartbeatRequest,
-    ) -> Telling {
-        let mut telling = self.reported.get(&group).copied().unwrap_or_default();
+    ) -> FlowBaseline {
+        let mut baseline = self.reported.get(&group).copied().unwrap_or_default();
         let Some(entry) = self.context.platform.directory().group(group) else {
-            return telling;
+            return baseline;
         };
         let flow = entry.traffic().flow();
-        let told = telling.tell(flow, now);
+        let told = baseline.tell(flow, now);
         if let Some(told) = told {
             heartbeat.bytes_written = told.flow.bytes_written;
             heartbeat.keys_written = told.flow.keys_written;
@@ -216,10 +216,10 @@ impl Reporter {
             heartbeat.keys_read = told.flow.keys_read;
             heartbeat.interval = Some(told.to_proto(self.context.platform.env().wall_clock()));
         }
-        if told.is_some() || telling.is_new() {
-            telling.note(flow, now);
+        if told.is_some() || baseline.is_new() {
+            baseline.note(flow, now);
         }
-        telling
+        baseline
     }
 
     fn obey(&mut self, response: &pdpb::RegionHeartbeatResponse) {
@@ -236,16 +236,16 @@ impl Reporter {
             Ok(Some(order)) => {
                 let now = self.context.platform.now();
                 self.ordered.insert(group, now);
-                self.carry_out(order);
+                self.execute(order);
             }
-            Err(NotCarriedOut::HeartbeatRefused(reason)) => {
+            Err(NotExecuted::HeartbeatRefused(reason)) => {
                 tracing::debug!(%group, "placement refused a heartbeat: {reason}");
             }
             Err(reason) => tracing::warn!(%group, "an order cannot be carried out: {reason}"),
         }
     }
 
-    fn carry_out(&self, order: Order) {
+    fn execute(&self, order: Order) {
         let Order { group, task } = order;
         match task {
             Task::Admin(action) => self.administer(group, action),
@@ -314,7 +314,7 @@ fn may_open(state: &RegionState, wanted_replicas: u32) -> bool {
     !state.open && voters.count() >= wanted_replicas as usize
 }
 
-fn is_under_way(status: &GroupStatus) -> bool {
+fn is_in_progress(status: &GroupStatus) -> bool {
     let changing = status.state.as_ref().is_some_and(|state| {
         let peers = &state.region.peers;
         let is_frozen = state.merges.freeze().is_some();
@@ -343,7 +343,7 @@ fn heartbeat(
         })
     });
     Some(pdpb::RegionHeartbeatRequest {
-        region: region_to_proto(region, Asker::Stored),
+        region: region_to_proto(region, KeyView::Stored),
         leader: Some(peer_to_proto(leader)),
         down_peers: down.collect(),
         pending_peers: status

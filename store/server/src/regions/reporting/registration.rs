@@ -30,7 +30,7 @@ impl RegionsContext {
     ///
     /// # Errors
     /// Fails if placement refuses the allocation.
-    pub async fn tell_new_peers(&self) -> Result<(), Failure> {
+    pub async fn announce_new_peers(&self) -> Result<(), Failure> {
         let platform = self.platform.as_ref();
         if let Some(ids) = platform.insist(&self.stop, || platform.allocate(1)).await {
             let first = PeerId(*ids.map_err(call_failure)?.start());

@@ -13,7 +13,7 @@ const BUSY: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rhythm {
     /// A change is in progress.
-    UnderWay,
+    InProgress,
     /// The region is busy.
     Busy,
     /// The region is neither changing nor busy.
@@ -28,7 +28,7 @@ impl Rhythm {
     /// tenth of them, even if this store became the leader of all at the same time.
     pub(super) fn next(self, group: GroupId, now: Duration, intervals: &Intervals) -> Duration {
         match self {
-            Rhythm::UnderWay => now + intervals.region_under_way,
+            Rhythm::InProgress => now + intervals.region_in_progress,
             Rhythm::Busy => now + BUSY,
             Rhythm::AtRest => {
                 let first = now.as_secs() + 1;
@@ -66,7 +66,7 @@ mod tests {
     fn whatever_goes_on_is_reported_sooner() {
         let now = Duration::from_millis(1_234);
         let next = |rhythm: Rhythm| rhythm.next(GroupId(5), now, &Intervals::default());
-        assert_eq!(next(Rhythm::UnderWay), Duration::from_millis(1_534));
+        assert_eq!(next(Rhythm::InProgress), Duration::from_millis(1_534));
         assert_eq!(next(Rhythm::Busy), Duration::from_millis(4_234));
         assert_eq!(next(Rhythm::AtRest), Duration::from_secs(5));
     }

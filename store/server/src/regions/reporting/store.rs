@@ -9,7 +9,7 @@ use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_raft::{GroupId, PeerId};
 
-use super::flows::{Interval, Telling};
+use super::flows::{FlowBaseline, Interval};
 use super::tombstones::{self, Turn};
 use super::version;
 use crate::context::placement::{CallError, directory_failure};
@@ -32,13 +32,13 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
     let platform = context.platform.as_ref();
     let started = platform.env().wall_clock();
     let mut interval = INTERVAL.min(context.intervals.store_heartbeat_max);
-    let mut telling = Telling::default();
+    let mut baseline = FlowBaseline::default();
     let mut slowness = Slowness::default();
     let mut turn = Turn::default();
     let mut wants_presence = false;
     loop {
         let (flow, now) = (context.flows.total(), platform.now());
-        let told = telling.tell(flow, now);
+        let told = baseline.tell(flow, now);
         let mut stats = stats(&context, started, told);
         stats.slow_score = slowness.look(platform.latencies(), now);
         let removed = platform.tombstones(turn.above(), tombstones::TOLD_MAX);
@@ -68,10 +68,10 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             read_from_ms: context.long_reads.earliest_ms(now),
         };
         let answer = platform.store_heartbeat(heartbeat).await;
-        if answer.is_ok() && (told.is_some() || telling.is_new()) {
-            telling.note(flow, now);
+        if answer.is_ok() && (told.is_some() || baseline.is_new()) {
+            baseline.note(flow, now);
         }
-        context.cluster.set_placement_hears(answer.is_ok());
+        context.cluster.set_placement_responds(answer.is_ok());
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;

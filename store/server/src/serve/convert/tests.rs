@@ -115,7 +115,7 @@ fn each_error_sets_its_own_field_and_a_sentence() {
         ),
     ];
     for (error, expected) in rows {
-        let told = error_to_proto(&error, Asker::Raw);
+        let told = error_to_proto(&error, KeyView::Raw);
         assert_eq!(fields(&told), expected, "{error:?}");
         assert!(!told.message.is_empty(), "{error:?}");
     }
@@ -127,7 +127,7 @@ fn a_busy_server_says_when_to_come_back() {
         reason: "too much",
         wait: Duration::from_millis(30),
     };
-    let busy = error_to_proto(&error, Asker::Raw)
+    let busy = error_to_proto(&error, KeyView::Raw)
         .server_is_busy
         .expect("busy");
     assert_eq!((busy.reason.as_str(), busy.backoff_ms), ("too much", 30));
@@ -137,19 +137,21 @@ fn a_busy_server_says_when_to_come_back() {
 fn bounds_are_shown_as_the_asker_reads_them() {
     let encoded = tinykv_keys::RoutingKey::of_encoded(b"r\0\0\0").into_bytes();
     let split = region(encoded.clone(), b"z".to_vec());
-    let shown = |asker| {
+    let shown = |key_view| {
         let error = RegionError::EpochNotMatch {
             regions: vec![Arc::clone(&split)],
         };
-        let told = error_to_proto(&error, asker).epoch_not_match.expect("set");
+        let told = error_to_proto(&error, key_view)
+            .epoch_not_match
+            .expect("set");
         told.current_regions.into_iter().next().expect("one region")
     };
-    let raw = shown(Asker::Raw);
+    let raw = shown(KeyView::Raw);
     assert_eq!(raw.start_key, [encoded.as_slice(), &[0]].concat());
     assert_eq!(raw.end_key, "z");
     assert_eq!(raw.region_epoch.expect("present").version, 3);
     assert_eq!(raw.peers[1].role(), metapb::PeerRole::Learner);
-    let decoding = shown(Asker::Encoded);
+    let decoding = shown(KeyView::Encoded);
     assert_eq!(decoding.start_key, encoded);
     assert!(tinykv_keys::memcomparable::is_encoding(&decoding.end_key));
 }

@@ -1,6 +1,6 @@
 //! Each kind of failure in each response, read as client-rust 0.4 and client-go 2 read it.
 
-use tinykv_keys::Asker;
+use tinykv_keys::KeyView;
 use tinykv_machine::limits::Refused;
 use tinykv_replica::Doubt;
 
@@ -73,7 +73,7 @@ fn client_go(text: Option<&str>, error: Option<&errorpb::Error>) -> Reaction {
 /// Checks responses. A row names the field with a text that each client reads, if it reads one.
 macro_rules! check {
     ($failed:expr, $expected:expr; $($response:ident: [$($rust:ident)?] [$($go:ident)?],)+) => {$(
-        let told = $failed.tell(Asker::Raw).expect("a response");
+        let told = $failed.into_fields(KeyView::Raw).expect("a response");
         let response = pb::$response::from(told);
         let error = response.region_error.as_ref();
         let reactions = [

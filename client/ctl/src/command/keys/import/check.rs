@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::read::{Batch, Told};
+use super::read::{Batch, ReaderEvent};
 use crate::output::{self, Output};
 use crate::progress::{Moved, Progress, records};
 use crate::records::{Moment, Problem, WrittenRecord};
@@ -56,17 +56,20 @@ struct Found {
 
 impl Checked {
     /// Consumes the reader's messages until the end of the input.
-    pub(super) async fn read(mut told: mpsc::Receiver<Told>, progress: &Progress) -> Checked {
+    pub(super) async fn read(
+        mut told: mpsc::Receiver<ReaderEvent>,
+        progress: &Progress,
+    ) -> Checked {
         let mut checked = Checked::default();
         let now = Moment::now();
         while let Some(told) = told.recv().await {
             match told {
-                Told::Batch(batch) => {
+                ReaderEvent::Batch(batch) => {
                     checked.add(&batch, now);
                     progress.advance(batch.text_bytes, checked.moved.records);
                 }
-                Told::Problem(problem) => checked.add_problem(problem),
-                Told::Layout(outcome) => {
+                ReaderEvent::Problem(problem) => checked.add_problem(problem),
+                ReaderEvent::Layout(outcome) => {
                     (checked.read_as, checked.warnings) = (outcome.layout, outcome.warnings)
                 }
             }

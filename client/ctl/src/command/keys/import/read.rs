@@ -54,7 +54,7 @@ impl Batch {
 
 /// A message from the reader thread.
 #[derive(Debug)]
-pub(super) enum Told {
+pub(super) enum ReaderEvent {
     Batch(Batch),
     /// Part of the input is not a valid record.
     Problem(Problem),
@@ -80,7 +80,7 @@ pub(super) fn start(
     patience: Patience,
     choices: Choices,
     plan: Plan,
-) -> std::io::Result<mpsc::Receiver<Told>> {
+) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
     let (sender, receiver) = mpsc::channel(1);
     // The thread is not joined, because a read blocked on a terminal must not keep the process from
     // exiting.
@@ -91,7 +91,7 @@ pub(super) fn start(
                 Ok(reader) => reader,
                 Err(problem) => {
                     // A receiver that was dropped has already reported its own error.
-                    let _ = sender.blocking_send(Told::Problem(problem));
+                    let _ = sender.blocking_send(ReaderEvent::Problem(problem));
                     return;
                 }
             };
@@ -100,7 +100,7 @@ pub(super) fn start(
     Ok(receiver)
 }
 
-fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
+fn read(reader: Reader, sender: &mpsc::Sender<ReaderEvent>, plan: Plan) {
     let mut batch = Batch::default();
     let mut count = 0;
     let send = |told| match sender.blocking_send(told) {
@@ -130,12 +130,12 @@ fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
             }
             Err(problem) => {
                 if !batch.records.is_empty() {
-                    send(Told::Batch(std::mem::replace(
+                    send(ReaderEvent::Batch(std::mem::replace(
                         &mut batch,
                         Batch::behind(count),
                     )))?;
                 }
-                send(Told::Problem(problem))?;
+                send(ReaderEvent::Problem(problem))?;
                 return match plan.to_the_end {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
@@ -144,7 +144,7 @@ fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
         }
         let writer_is_idle = sender.capacity() == sender.max_capacity();
         if batch.is_full() || (may_wait && writer_is_idle) {
-            send(Told::Batch(std::mem::replace(
+            send(ReaderEvent::Batch(std::mem::replace(
                 &mut batch,
                 Batch::behind(count),
             )))?;
@@ -153,9 +153,9 @@ fn read(reader: Reader, sender: &mpsc::Sender<Told>, plan: Plan) {
     });
     // Send errors are harmless: they only mean that the receiver was dropped.
     if !batch.records.is_empty() {
-        let _ = send(Told::Batch(batch));
+        let _ = send(ReaderEvent::Batch(batch));
     }
-    let _ = send(Told::Layout(layout));
+    let _ = send(ReaderEvent::Layout(layout));
 }
 
 #[cfg(test)]
@@ -171,9 +171,9 @@ mod tests {
         let (mut batches, mut problems) = (Vec::new(), Vec::new());
         while let Some(told) = receiver.blocking_recv() {
             match told {
-                Told::Batch(batch) => batches.push(batch),
-                Told::Problem(problem) => problems.push(problem.to_string()),
-                Told::Layout(_) => {}
+                ReaderEvent::Batch(batch) => batches.push(batch),
+                ReaderEvent::Problem(problem) => problems.push(problem.to_string()),
+                ReaderEvent::Layout(_) => {}
             }
         }
         (batches, problems)
@@ -252,7 +252,7 @@ mod tests {
         };
         let endless = std::io::repeat(b'x');
         let mut told = start(endless, Patience::First, Choices::default(), plan).expect("a thread");
-        let Some(Told::Problem(problem)) = told.blocking_recv() else {
+        let Some(ReaderEvent::Problem(problem)) = told.blocking_recv() else {
             panic!("no problem was told");
         };
         assert!(

@@ -148,23 +148,23 @@ mod tests {
 
             let mut store = BTreeMap::new();
             let mut window = Window::new(window_size);
-            let mut under_way: Vec<&Batch> = Vec::new();
+            let mut in_progress: Vec<&Batch> = Vec::new();
             let mut choices = choices.into_iter().cycle();
-            let mut finish_one = |window: &mut Window, under_way: &mut Vec<&Batch>| {
-                let choice = choices.next().expect("a cycle") % under_way.len();
-                let batch = under_way.swap_remove(choice);
+            let mut finish_one = |window: &mut Window, in_progress: &mut Vec<&Batch>| {
+                let choice = choices.next().expect("a cycle") % in_progress.len();
+                let batch = in_progress.swap_remove(choice);
                 apply(&mut store, batch);
                 window.finish(batch);
             };
             for batch in &batches {
                 while !window.admits(batch) {
-                    finish_one(&mut window, &mut under_way);
+                    finish_one(&mut window, &mut in_progress);
                 }
                 window.start(batch);
-                under_way.push(batch);
+                in_progress.push(batch);
             }
-            while !under_way.is_empty() {
-                finish_one(&mut window, &mut under_way);
+            while !in_progress.is_empty() {
+                finish_one(&mut window, &mut in_progress);
             }
             prop_assert_eq!(store, expected);
         }
