@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Holds the workspace against its rules: who may depend on whom, licences, what cores may not name,
-what can be published.
+what can be published, and the order of modules.
 
 Reads `cargo metadata` and the sources; installs nothing. Exits 1 with one line per breach.
 """
@@ -10,6 +10,9 @@ import pathlib
 import re
 import subprocess
 import sys
+
+sys.dont_write_bytecode = True
+import module_order
 
 EDGES = {
     "tinykv-keys": set(),
@@ -149,7 +152,7 @@ def main():
         ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", host]))
     packages = {package["id"]: package for package in metadata["packages"]}
     resolve = {node["id"]: node for node in metadata["resolve"]["nodes"]}
-    breaches = []
+    breaches = list(module_order.breaches())
     for member in metadata["workspace_members"]:
         name = packages[member]["name"]
         if name not in EDGES:
