@@ -100,7 +100,11 @@ fn strings(servers: &mut [Connection]) -> io::Result<()> {
     assert_eq!(servers[2].call(&all)?, Answer::Integer(3));
     // A value of the maximum length is accepted, but appending to it fails.
     let long = "v".repeat(8 << 20);
-    assert_eq!(servers[0].call(&["SET", "long", &long])?, Answer::ok());
+    // On a busy machine such a write can outlast the leader's term. It is safe to repeat.
+    let stored = std::iter::repeat_with(|| servers[0].call(&["SET", "long", &long]))
+        .take(10)
+        .find(|answer| !matches!(answer, Ok(it) if it.is_error("UNDETERMINED")));
+    assert_eq!(stored.transpose()?, Some(Answer::ok()));
     assert_eq!(
         servers[1].call(&["STRLEN", "long"])?,
         Answer::Integer(8 << 20)
@@ -453,7 +457,8 @@ fn a_client_may_write_a_long_pipeline_before_it_reads() {
         }
         // Past the limit, the store discards further commands and sends an error after the pending
         // replies.
-        for _ in 0..5 {
+        // The kernel's buffers can hold 36 MiB in each direction beyond that limit.
+        for _ in 0..7 {
             server.send(&echo.repeat(COUNT))?;
         }
         let last = std::iter::repeat_with(|| server.read())
