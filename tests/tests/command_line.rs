@@ -197,3 +197,12 @@ fn files_go_in_and_come_out() {
     site.done(&["import", "--skip", "2", &all]);
     assert_eq!(site.done(&["scan"]), "a\tchanged\nb\t2\nc\t3\n");
 }
+
+#[test]
+fn output_that_cannot_be_written_is_a_failure() {
+    let full = std::fs::File::create("/dev/full").expect("Linux has this device");
+    let mut command = Command::new(crate::binary());
+    let output = command.args(["completion", "bash"]).stdout(full).output();
+    let output = output.expect("the command line runs");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+}

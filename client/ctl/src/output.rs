@@ -94,15 +94,20 @@ pub(crate) fn line(text: &str) {
 }
 
 /// Prints bytes and a line feed. Exits the process quietly if the reader has closed the pipe, as
-/// `head` does.
+/// `head` does, and with exit code 1 after any other error.
 pub(crate) fn bytes(bytes: &[u8]) {
     write(bytes);
     write(b"\n");
 }
 
 fn write(bytes: &[u8]) {
-    if std::io::stdout().lock().write_all(bytes).is_err() {
-        std::process::exit(0);
+    match std::io::stdout().lock().write_all(bytes) {
+        Ok(()) => {}
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) => {
+            note(&format!("tinykv-ctl: cannot write the output: {error}"));
+            std::process::exit(1);
+        }
     }
 }
 
