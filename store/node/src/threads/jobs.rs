@@ -205,6 +205,8 @@ impl<S: StateMachine> Jobs<S> {
 /// The retry state of a job.
 #[derive(Default)]
 struct Patience {
+    has_warned: bool,
+    /// The failures so far, not counting those for a lack of resources.
     turns: u32,
 }
 
@@ -212,11 +214,14 @@ impl Patience {
     /// Returns whether to retry after `error`. A lack of space, descriptors or memory is retried
     /// indefinitely. Other failed reads and writes are retried a limited number of times.
     fn lasts(&mut self, group: GroupId, error: &EngineError) -> bool {
-        self.turns = self.turns.saturating_add(1);
-        if self.turns == 1 {
+        if !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(%group, "a snapshot or a removal has to wait: {error}");
         }
-        is_resource_shortage(error) || error.kind() == ErrorKind::Retry && self.turns < TURNS_MAX
+        if is_resource_shortage(error) {
+            return true;
+        }
+        self.turns += 1;
+        error.kind() == ErrorKind::Retry && self.turns < TURNS_MAX
     }
 }
 

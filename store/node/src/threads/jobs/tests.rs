@@ -383,3 +383,16 @@ async fn a_snapshot_waits_for_descriptors_as_long_as_it_takes() {
     assert_eq!(outcome(&bench.heard().await), Some(Ok(())));
     bench.end().await;
 }
+
+#[test]
+fn a_long_shortage_uses_up_no_attempts() {
+    let error = |code| {
+        let source = std::io::Error::from_raw_os_error(code).into();
+        EngineError::from(LsmError::Io { source })
+    };
+    let mut patience = Patience::default();
+    for _ in 0..2 * TURNS_MAX {
+        assert!(patience.lasts(GROUP, &error(libc::ENOSPC)));
+    }
+    assert!(patience.lasts(GROUP, &error(libc::ENOENT)));
+}
