@@ -1,4 +1,6 @@
-//! The code in `proto/src/generated` is what the .proto files say.
+//! Checks that `proto/src/generated` matches the .proto files, and regenerates it.
+//!
+//! Region errors are not boxed: that would speed up gets, but change public types of `tinykv-client`.
 
 use std::error::Error;
 use std::fs;

@@ -118,6 +118,7 @@ fn run_role<F>(has_log_file: bool, role: impl FnOnce(Stop) -> F) -> Result<(), F
 where
     F: Future<Output = Result<(), Failure>>,
 {
+    // A single thread is slightly faster on two cores, but larger machines need more.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("tinykv-io")

@@ -1,4 +1,7 @@
 //! The log writer.
+//!
+//! The log is not memory-mapped: that would be faster, but a disk error would kill the process with
+//! `SIGBUS`. Direct I/O and early write-back give no measurable gain.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -17,7 +17,8 @@ use crate::{Compression, FilterKind, LsmError, LsmOptions};
 /// Bytes buffered before they are written to the file.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Bytes written between syncs. A sync of the log waits for all earlier disk writes, so a whole
-/// table must not be pending at once.
+/// table must not be pending at once. `sync_file_range` in place of `fdatasync` doubles the p99.9
+/// of puts.
 const SYNC_BYTES: u64 = 1 << 20;
 
 /// The layout settings of a table.

@@ -1,5 +1,7 @@
 //! The thread that owns a shard. It drains the inbox, runs the shard and executes the effects in
 //! order.
+//!
+//! It sleeps as soon as the inbox is empty: spinning first gains nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
