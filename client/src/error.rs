@@ -23,7 +23,7 @@ pub enum Error {
     },
     /// The write may or may not have been applied, and may still be applied later, at most once.
     /// The client did not resend it.
-    #[error("the fate of the write is unknown: {doubt}{story}")]
+    #[error("the write may or may not have been applied: {doubt}{story}")]
     Undetermined {
         /// The reason the outcome is unknown.
         doubt: Doubt,
@@ -270,7 +270,7 @@ impl fmt::Display for BatchError {
         };
         write!(
             f,
-            "{} keys were written, {} were not, the fate of {} is unknown",
+            "{} keys were written, {} were not, the outcome for {} is unknown",
             self.applied.len(),
             count(false),
             count(true)

@@ -1,5 +1,5 @@
 //! The retry loop of all calls to regions. Calls to placement have their own
-//! ([`crate::placement::repeat`]); nothing else in this crate resends a request.
+//! ([`crate::placement::repeat`]). Transactions send new calls after they meet a lock.
 //!
 //! A [`Call`] is one request to one region, from its first lookup to its last attempt. It does no
 //! I/O: [`Call::next`] returns a [`Step`], which the driver executes and reports back on. A failed

@@ -165,7 +165,7 @@ async fn a_batch_that_partly_fails_says_which_part() {
     );
     assert!(error.is_undetermined());
     let text = error.to_string();
-    assert!(text.starts_with("10 keys were written, 10 were not, the fate of 10 is unknown"));
+    assert!(text.starts_with("10 keys were written, 10 were not, the outcome for 10 is unknown"));
 }
 
 #[tokio::test]

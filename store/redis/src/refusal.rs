@@ -124,7 +124,7 @@ mod tests {
     fn an_unknown_fate_is_told_as_such() {
         assert_eq!(
             text(of(&doubtful())),
-            "UNDETERMINED the fate of the write is unknown: no answer within 1000 ms"
+            "UNDETERMINED the write may or may not have been applied: no answer within 1000 ms"
         );
         let batch = BatchError {
             applied: vec![Bytes::from_static(b"a")],
@@ -141,7 +141,7 @@ mod tests {
         };
         let told = text(of_batch(&batch));
         assert!(
-            told.starts_with("UNDETERMINED 1 keys were written, 1 were not, the fate of 1"),
+            told.starts_with("UNDETERMINED 1 keys were written, 1 were not, the outcome for 1"),
             "{told}"
         );
     }
