@@ -14,6 +14,7 @@ use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
@@ -29,7 +30,8 @@ use super::RespServer;
 use super::command::{Call, Queue, Session};
 use super::limits::{
     CALLS_PER_CONNECTION_MAX, COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX,
-    CONNECTION_BYTES_MIN, LAST_BYTES_MAX, LAST_BYTES_TIME_MAX, ROOM_LOOK_INTERVAL, ROOM_WAIT_MAX,
+    CONNECTION_BYTES_MIN, LAST_BYTES_MAX, LAST_BYTES_TIME_MAX, READ_AHEAD_BYTES_MAX,
+    ROOM_LOOK_INTERVAL, ROOM_WAIT_MAX,
 };
 use super::pipeline::{Number, Pipeline};
 use super::reply::{Protocol, Reply};
@@ -85,23 +87,25 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
             Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
         }
     }
+    let (bytes_max, time_max) =
+        match connection.ahead.has_overflowed && connection.stranger_bytes.is_none() {
+            false => (LAST_BYTES_MAX, LAST_BYTES_TIME_MAX),
+            true => (READ_AHEAD_BYTES_MAX, ROOM_WAIT_MAX),
+        };
     drop(connection);
-    close(stream).await;
+    close(stream, bytes_max, time_max).await;
 }
 
 /// Shuts down the write side and drains the client's remaining input. Closing a socket with unread
-/// bytes would reset it, and the client might lose its last replies.
-async fn close(stream: &mut Stream) {
+/// bytes would reset it, and the client might lose its last replies. After a pipeline that was too
+/// long, the socket buffers can still hold tens of megabytes of it.
+async fn close(stream: &mut Stream, bytes_max: usize, time_max: Duration) {
     let drain = async {
         stream.shutdown().await?;
-        tokio::io::copy(
-            &mut stream.take(LAST_BYTES_MAX as u64),
-            &mut tokio::io::sink(),
-        )
-        .await
+        tokio::io::copy(&mut stream.take(bytes_max as u64), &mut tokio::io::sink()).await
     };
     // A client that keeps sending is disconnected.
-    let _ = timeout(LAST_BYTES_TIME_MAX, drain).await;
+    let _ = timeout(time_max, drain).await;
 }
 
 struct Connection<'a> {

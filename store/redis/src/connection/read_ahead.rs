@@ -31,6 +31,8 @@ pub(super) struct ReadAhead {
     chunks: VecDeque<Vec<u8>>,
     /// Whether the client has sent its last byte.
     is_ended: bool,
+    /// Whether input was discarded because it exceeded the limit.
+    pub(super) has_overflowed: bool,
     /// The start of the current stall, during which replies are pending but none is written and no
     /// command can be read.
     pub(super) blocked_since: Option<Instant>,
@@ -91,10 +93,13 @@ impl Connection<'_> {
             _ if bytes.is_empty() => self.ahead.is_ended = true,
             Input::Commands => self.on_read(bytes),
             Input::Ahead => self.ahead.push(bytes),
-            Input::Dropped if self.reading => self.give_up(Reply::error(
-                "the pipeline is too long, and its remaining commands were not run: \
+            Input::Dropped if self.reading => {
+                self.ahead.has_overflowed = true;
+                self.give_up(Reply::error(
+                    "the pipeline is too long, and its remaining commands were not run: \
                  read the answers while sending, or send it in parts",
-            )),
+                ));
+            }
             Input::Dropped => {}
         }
     }
