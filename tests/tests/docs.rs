@@ -172,8 +172,9 @@ fn without_code(page: &str) -> String {
 
 fn pages() -> Vec<PathBuf> {
     let others = OTHER_PAGES.iter().map(|page| top().join(page));
-    let pages = files(&top().join("docs")).into_iter().chain(others);
-    pages.collect()
+    let mut pages = files(&top().join("docs"));
+    pages.retain(|file| file.extension().is_some_and(|it| it == "md"));
+    pages.into_iter().chain(others).collect()
 }
 
 /// Returns all files under a directory, except build output.
