@@ -12,12 +12,7 @@ pub(crate) mod security;
 
 use std::ffi::OsString;
 
-use backups::{backup, clone, restore};
 use clap::{FromArgMatches, Parser, Subcommand};
-use cluster::{config, log_level, member, operator, recover, region, simulate, store};
-use diagnose::{check, doctor, explain, status, timeline, verify};
-use keys::{data, export, import, lifetime, txn, update, watch};
-use security::{auth, cert, profile, role, user};
 
 pub(crate) use help::hint;
 
@@ -25,6 +20,11 @@ use crate::bench::Bench;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::playground::{self, PlaygroundArgs, Report};
+use backups::{backup, clone, restore};
+use cluster::{config, log_level, member, operator, recover, region, simulate, store};
+use diagnose::{check, doctor, explain, status, timeline, verify};
+use keys::{data, export, import, lifetime, txn, update, watch};
+use security::{auth, cert, profile, role, user};
 
 /// Operate a TinyKV cluster: read and write keys, manage regions and stores, start a playground
 #[derive(Debug, Parser)]

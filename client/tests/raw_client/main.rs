@@ -22,11 +22,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fake::{Fake, Fault, both};
 use tinykv_client::routing::{Point, Route, StoreId};
 use tinykv_client::walk::Direction;
 use tinykv_client::{Doubt, Error, Options, RawClient, Reason, RouteFallback, Scan, Swap};
 use tokio::time::{Instant, timeout};
+
+use fake::{Fake, Fault, both};
 
 /// A deadline that no call is expected to reach.
 const LONG: Duration = Duration::from_secs(60);

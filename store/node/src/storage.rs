@@ -10,7 +10,6 @@ pub(crate) mod spare_segment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use install::Ingestion;
 use tinykv_engine::{Engine, EngineError, EngineOptions, ErrorKind, GroupRecovery, Recovery};
 use tinykv_lsm::Lsm;
 use tinykv_process::failure::Failure;
@@ -20,6 +19,7 @@ use tinykv_replica::{InstallRecord, RecoveredReplica, RecoveredTombstone, StateM
 use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalReader};
 
 use crate::transport::snapshot::SnapshotFiles;
+use install::Ingestion;
 
 /// Maximum number of entries per group that are loaded into memory at startup.
 const TAIL_ENTRIES: u64 = 64;

@@ -17,11 +17,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Settings, Switch};
-use hooks::StoreHooks;
-use local_routes::OwnRegions;
 use prometheus_client::registry::Registry;
-use services::Services;
 use tinykv_client::{LeaderCalls, Options, RawClient};
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
@@ -62,6 +58,10 @@ use crate::regions::consistency::{self, Checker};
 use crate::regions::load_split;
 use crate::serve::Calls;
 use crate::serve::call::Service;
+use config::{Settings, Switch};
+use hooks::StoreHooks;
+use local_routes::OwnRegions;
+use services::Services;
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
 const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;

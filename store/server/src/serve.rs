@@ -27,10 +27,7 @@ pub(crate) mod write;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use activity::Activity;
-use admission::Admission;
 use prometheus_client::registry::Registry;
-use routing::{RegionError, Target, without_dead_leader};
 use tinykv_keys::KeyView;
 use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::read::Unanswered;
@@ -46,7 +43,10 @@ use crate::context::clock::PlacementClock;
 use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
+use activity::Activity;
+use admission::Admission;
 use metrics::{Ended, Figures, Kind};
+use routing::{RegionError, Target, without_dead_leader};
 
 /// Executes client calls. Cheap to clone.
 #[derive(Clone)]

@@ -39,13 +39,14 @@ pub use nemesis::Nemesis;
 use crate::draw::Drawing;
 use crate::health::{wait_until_healthy, wait_until_whole};
 use crate::operator::split;
+use tinykv_checker::{self as checker, Action};
+
 use filter::Filter;
 use fleet::{Fleet, PLACEMENTS, STORES};
 use load::{DISK_FULL, History, Load, PARTS, borders, client_of, probe_key};
 use nemesis::{Fired, Scene};
 use network::Network;
 use tellers::Tellers;
-use tinykv_checker::{self as checker, Action};
 use topology::Topology;
 use transfers::Transfers;
 

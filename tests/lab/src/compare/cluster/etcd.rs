@@ -16,11 +16,12 @@ use tonic_prost::ProstCodec;
 use super::processes::{Processes, until};
 use super::system::{Caller, System};
 use super::{Settings, Tell};
+use tinykv_cluster::free_ports;
+
 use messages::{
     Compare, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     StatusRequest, StatusResponse, TxnRequest, TxnResponse,
 };
-use tinykv_cluster::free_ports;
 
 pub(super) const REMEDY: &str = "etcd comes with `apt install etcd-server`, or with \
     `micromamba create -p DIR -c conda-forge etcd` and then `--etcd DIR/bin/etcd`.";
