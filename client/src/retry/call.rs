@@ -26,7 +26,7 @@ const AT_ONCE_MAX: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// The request may be retried: it only reads or is idempotent, like all requests of
-    /// cross-region transactions.
+    /// MVCC transactions.
     Read,
     /// The request may be retried only if it provably was not applied.
     Write,

@@ -1,4 +1,4 @@
-//! The store requests of cross-region transactions.
+//! The store requests of MVCC transactions.
 //!
 //! Each request is idempotent, however late a duplicate arrives: the store repeats its first
 //! response and changes nothing. All of them are therefore retried like reads. Key errors are part

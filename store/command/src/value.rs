@@ -54,7 +54,7 @@ pub enum ValueError {
     /// The value has unknown flags, so a newer build wrote it.
     #[error("a stored value has flags {0:#04x}, of which this build knows only {HAS_EXPIRY:#04x}")]
     Flags(u8),
-    /// A record of a Percolator transaction cannot be decoded.
+    /// A record of an MVCC transaction cannot be decoded.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// A raw key's lock, or the record of its transaction, cannot be decoded.

@@ -32,7 +32,7 @@ pub enum Unanswered {
     /// A value has expired by this store's time, but not yet by the region's time.
     #[error("the region's time is behind {0}")]
     TimeBehind(PlacementTime),
-    /// A cross-region transaction has locked a key.
+    /// A raw transaction has locked a key.
     #[error("a key is locked")]
     Blocked(Blocker),
     /// A block must be read from disk. Retry on a thread that may block.

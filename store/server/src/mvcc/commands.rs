@@ -1,4 +1,4 @@
-//! The per-region operations of cross-region Percolator transactions.
+//! The per-region operations of MVCC transactions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Cross-region transactions on raw keys. [`tinykv_command::locking`] describes the protocol.
+//! The locks of raw transactions. [`tinykv_command::locking`] describes the protocol.
 //!
 //! The store that receives the client's request is the [`coordinator`]. If it crashes, the
 //! [`sweeper`] on the store that leads the primary key's region ends the transaction. Both reach

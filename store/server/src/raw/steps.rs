@@ -1,5 +1,5 @@
-//! Step lists. One that only reads a single value is served as an ordinary read;
-//! all others become log entries.
+//! Steps in one region. A list that only reads a single value is served as an ordinary read; all
+//! others become log entries.
 
 use std::time::Duration;
 

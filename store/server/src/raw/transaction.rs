@@ -1,4 +1,4 @@
-//! Cross-region transactions on raw keys: the call that starts one, and the call that executes its
+//! Raw transactions across regions: the call that starts one, and the call that executes its
 //! locking commands.
 
 use std::sync::Arc;
