@@ -75,7 +75,18 @@ impl ClientHost {
             return std::future::pending().await;
         }
         let limit_ms = self.net.chance(8).then(|| 1 + self.net.below(4));
-        self.net.send(target, request, limit_ms).await
+        let mut is_duplicated = false;
+        let sent = self
+            .net
+            .send_or_duplicate(target, request, limit_ms, &mut is_duplicated);
+        match sent.await {
+            // A connection delivers a request at most once. So a request that may still take effect has no
+            // response yet, and the client must not learn that it was refused.
+            Err(failure) if is_duplicated && failure.proves_not_applied() => Err(Failure::Lost {
+                cause: "the request is delayed".to_owned(),
+            }),
+            result => result,
+        }
     }
 
     /// Also records the commit timestamp of the value, which the history needs once the stores have

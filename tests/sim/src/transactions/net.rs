@@ -282,11 +282,26 @@ impl Net {
     }
 
     /// Sends one attempt. With `limit_ms`, the call may time out while its command is in flight.
-    pub(super) async fn send<R>(
+    async fn send<R>(
         self: &Arc<Net>,
         target: &Target,
         request: R,
         limit_ms: Option<u64>,
+    ) -> Result<R::Response, Failure>
+    where
+        R: Ask + Into<Asked>,
+    {
+        self.send_or_duplicate(target, request, limit_ms, &mut false)
+            .await
+    }
+
+    /// Like `send`, and sets `is_duplicated` if a late copy of the request follows.
+    pub(super) async fn send_or_duplicate<R>(
+        self: &Arc<Net>,
+        target: &Target,
+        request: R,
+        limit_ms: Option<u64>,
+        is_duplicated: &mut bool,
     ) -> Result<R::Response, Failure>
     where
         R: Ask + Into<Asked>,
@@ -300,6 +315,7 @@ impl Net {
         let packet = asked.packet(mark, context);
         let to = StoreId(target.peer.store.0);
         if self.chance(10) {
+            *is_duplicated = true;
             self.send_late(to, packet.clone());
         }
         let answer = tokio::select! {
