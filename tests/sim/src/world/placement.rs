@@ -173,7 +173,10 @@ impl World {
 
     pub(super) fn ask_for(&mut self, client: usize, call: u64, question: Question) {
         // Switch members occasionally, so that a client does not keep calling an unresponsive one.
-        if self.context.random.chance(8) {
+        // After healing it stays with the leader, as a real client does.
+        if self.context.random.chance(8)
+            && (self.healed.is_none() || self.contacts[client].believed() != self.serving_member())
+        {
             self.contacts[client].turn_to(None);
         }
         let caller = Caller::Client(client);
