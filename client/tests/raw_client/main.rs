@@ -611,7 +611,9 @@ async fn placement_is_told_what_kind_of_asker_this_is() {
     let lookups = fake.world().lookups.clone();
     assert!(lookups.len() >= 4);
     assert!(
-        lookups.iter().all(|asker| asker.as_deref() == Some("raw")),
+        lookups
+            .iter()
+            .all(|key_view| key_view.as_deref() == Some("raw")),
         "{lookups:?}"
     );
 }

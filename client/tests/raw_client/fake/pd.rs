@@ -59,9 +59,9 @@ impl Member {
         find: impl Fn(&[Region], &Bytes) -> Option<Region>,
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
         let mut world = self.lead()?;
-        let asker = request.metadata().get(KEY_VIEW_METADATA);
-        let asker = asker.and_then(|it| it.to_str().ok()).map(str::to_owned);
-        world.lookups.push(asker);
+        let key_view = request.metadata().get(KEY_VIEW_METADATA);
+        let key_view = key_view.and_then(|it| it.to_str().ok()).map(str::to_owned);
+        world.lookups.push(key_view);
         world.came.notify_waiters();
         let found = find(&world.regions, &request.get_ref().region_key);
         Ok(Response::new(found.map_or_else(

@@ -63,7 +63,7 @@ impl Service {
         // A single key that is not a valid encoding identifies a raw client.
         let telling = all_keys().find(|key| !memcomparable::is_encoding(key));
         let key = telling.or_else(|| all_keys().next()).map(|key| &**key);
-        let asker = self.view_of(caller, request.header.as_ref(), key);
+        let key_view = self.view_of(caller, request.header.as_ref(), key);
 
         let mut found = BTreeMap::new();
         let (key_ids, prev_key_ids) = {
@@ -81,9 +81,11 @@ impl Service {
                     region.id.0
                 })
             };
-            let key_ids = keys.iter().map(|key| keep(containing(routes, key, asker)));
+            let key_ids = keys
+                .iter()
+                .map(|key| keep(containing(routes, key, key_view)));
             let key_ids: Vec<u64> = key_ids.collect();
-            let before = |key: &Bytes| keep(preceding(routes, key, asker));
+            let before = |key: &Bytes| keep(preceding(routes, key, key_view));
             let prev_key_ids: Vec<u64> = prev_keys.iter().map(before).collect();
             for id in ids {
                 keep(routes.region(GroupId(*id)));
@@ -91,7 +93,7 @@ impl Service {
             (key_ids, prev_key_ids)
         };
         let complete = |(id, region): (GroupId, Region)| {
-            let seen = region_to_proto(&region, asker)?;
+            let seen = region_to_proto(&region, key_view)?;
             let found = self.complete(&leadership, region).into_proto(seen);
             let response = pdpb::RegionResponse {
                 region: found.region,

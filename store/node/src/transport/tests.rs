@@ -41,19 +41,19 @@ struct Received {
 
 #[derive(Default)]
 struct Heard {
-    told: watch::Sender<Received>,
+    received: watch::Sender<Received>,
 }
 
 impl Heard {
     /// Returns the messages and events received so far.
     fn now(&self) -> Received {
-        self.told.borrow().clone()
+        self.received.borrow().clone()
     }
 
     /// Waits until the received messages and events satisfy `enough`.
     async fn until(&self, what: &str, enough: impl FnMut(&Received) -> bool) {
-        let mut told = self.told.subscribe();
-        let outcome = tokio::time::timeout(PATIENCE, told.wait_for(enough)).await;
+        let mut received = self.received.subscribe();
+        let outcome = tokio::time::timeout(PATIENCE, received.wait_for(enough)).await;
         assert!(outcome.is_ok(), "waited in vain: {what}; {:?}", self.now());
     }
 }
@@ -61,27 +61,30 @@ impl Heard {
 impl Sink for Heard {
     fn deliver(&self, messages: Vec<PeerMessage>) {
         let groups = messages.iter().map(|message| message.group.0);
-        self.told.send_modify(|told| told.groups.extend(groups));
+        self.received
+            .send_modify(|received| received.groups.extend(groups));
     }
 
     fn unreachable(&self, store: StoreId) {
-        self.told.send_modify(|told| {
-            told.unreachable.insert(store);
+        self.received.send_modify(|received| {
+            received.unreachable.insert(store);
         });
     }
 
     fn dead(&self, store: StoreId) {
-        self.told.send_modify(|told| {
-            told.dead.insert(store);
+        self.received.send_modify(|received| {
+            received.dead.insert(store);
         });
     }
 
     fn fresh(&self, store: StoreId) {
-        self.told.send_modify(|told| told.fresh.push(store));
+        self.received
+            .send_modify(|received| received.fresh.push(store));
     }
 
     fn lost(&self, store: StoreId) {
-        self.told.send_modify(|told| told.lost.push(store));
+        self.received
+            .send_modify(|received| received.lost.push(store));
     }
 }
 
@@ -211,13 +214,14 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
     for group in &numbers {
         one.transport.send(vec![message(1, 2, *group)]);
     }
-    let all = |told: &Received| told.groups.len() == 500;
+    let all = |received: &Received| received.groups.len() == 500;
     two.heard.until("all messages", all).await;
     assert_eq!(two.heard.now().groups, numbers);
     assert!(one.heard.now().unreachable.is_empty());
     two.end().await;
-    let noticed =
-        |told: &Received| told.dead.contains(&StoreId(2)) && told.unreachable.contains(&StoreId(2));
+    let noticed = |received: &Received| {
+        received.dead.contains(&StoreId(2)) && received.unreachable.contains(&StoreId(2))
+    };
     one.heard
         .until("the death is noticed without a message", noticed)
         .await;
@@ -225,7 +229,7 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
     // After a refused connection, the sender keeps later messages for its next attempt.
     let again = End::start(2, 7, 2, &addresses).await;
     one.transport.send(vec![message(1, 2, 1000)]);
-    let back = |told: &Received| told.groups.contains(&1000);
+    let back = |received: &Received| received.groups.contains(&1000);
     again.heard.until("the connection comes back", back).await;
     one.end().await;
     again.end().await;
@@ -239,7 +243,7 @@ async fn a_restart_is_noticed_by_those_it_speaks_to() {
         assert!(one.heard.now().dead.is_empty());
         let two = End::start(2, 7, start_number, &addresses).await;
         two.transport.send(vec![message(2, 1, start_number)]);
-        let arrived = |told: &Received| told.groups.contains(&start_number);
+        let arrived = |received: &Received| received.groups.contains(&start_number);
         one.heard.until("the message", arrived).await;
         two.end().await;
     }
@@ -253,13 +257,13 @@ async fn a_store_that_tells_another_address_is_looked_for_there() {
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
     one.transport.send(vec![message(1, 2, 5)]);
-    let arrived = |told: &Received| told.groups.contains(&5);
+    let arrived = |received: &Received| received.groups.contains(&5);
     two.heard.until("the message", arrived).await;
 
     let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
     addresses.0.lock().insert(StoreId(2), nobody);
     two.transport.send(vec![message(2, 1, 6)]);
-    let is_missed = |told: &Received| told.unreachable.contains(&StoreId(2));
+    let is_missed = |received: &Received| received.unreachable.contains(&StoreId(2));
     one.heard
         .until("the end of the connection", is_missed)
         .await;
@@ -273,7 +277,7 @@ async fn unknown_and_false_stores_are_not_heard() {
     let one = End::start(1, 7, 1, &addresses).await;
     let stranger = End::start(2, 8, 1, &addresses).await;
     stranger.transport.send(vec![message(2, 1, 5)]);
-    let refused = |told: &Received| told.unreachable.contains(&StoreId(1));
+    let refused = |received: &Received| received.unreachable.contains(&StoreId(1));
     stranger.heard.until("the refusal", refused).await;
     assert!(one.heard.now().groups.is_empty());
     stranger.end().await;
@@ -281,7 +285,7 @@ async fn unknown_and_false_stores_are_not_heard() {
     friend
         .transport
         .send(vec![message(2, 1, 6), message(3, 1, 7)]);
-    let spoke = |told: &Received| !told.groups.is_empty();
+    let spoke = |received: &Received| !received.groups.is_empty();
     one.heard.until("its own message", spoke).await;
     assert_eq!(one.heard.now().groups, [7], "it spoke for another store");
     friend.end().await;
@@ -313,7 +317,7 @@ async fn neighbours_are_fresh_until_they_end_and_again_when_they_are_back() {
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
     one.transport.need(0, vec![StoreId(2)]);
-    let fresh = |told: &Received| told.fresh == [StoreId(2)] && told.lost.is_empty();
+    let fresh = |received: &Received| received.fresh == [StoreId(2)] && received.lost.is_empty();
     one.heard.until("the neighbour is fresh", fresh).await;
     let received = |end: &End| end.transport.shared.metrics.heartbeats("received").get();
     assert!(received(&one) > 0 && received(&two) > 0);
@@ -328,10 +332,10 @@ async fn neighbours_are_fresh_until_they_end_and_again_when_they_are_back() {
         }
     };
     let events = async {
-        let lost = |told: &Received| told.lost == [StoreId(2)];
+        let lost = |received: &Received| received.lost == [StoreId(2)];
         one.heard.until("the neighbour is lost", lost).await;
         let two = End::start(2, 7, 2, &addresses).await;
-        let again = |told: &Received| told.fresh == [StoreId(2), StoreId(2)];
+        let again = |received: &Received| received.fresh == [StoreId(2), StoreId(2)];
         one.heard.until("the neighbour is back", again).await;
         assert_eq!(one.heard.now().lost, [StoreId(2)]);
         two

@@ -349,13 +349,13 @@ impl Account {
     fn undetermined_lines(&self) -> String {
         let mut runs = self.runs.clone();
         runs.sort_unstable();
-        let told: u64 = runs.iter().map(|(first, last)| last - first + 1).sum();
+        let listed: u64 = runs.iter().map(|(first, last)| last - first + 1).sum();
         let run = |(first, last): &(u64, u64)| match first == last {
             true => first.to_string(),
             false => format!("{first}-{last}"),
         };
         let lines: Vec<String> = runs.iter().map(run).collect();
-        let others = match self.undetermined - told {
+        let others = match self.undetermined - listed {
             0 => String::new(),
             others => format!(" and {others} others"),
         };
@@ -428,9 +428,9 @@ mod tests {
         account.add(&batch, &fate);
         assert_eq!(account.undetermined, 32);
         assert_eq!(account.written.records, 28);
-        let told = account.undetermined_lines();
-        assert!(told.starts_with("32 records (lines 1-4, 6, 8, "), "{told}");
-        assert!(told.ends_with(" 42 and 9 others)"), "{told}");
+        let text = account.undetermined_lines();
+        assert!(text.starts_with("32 records (lines 1-4, 6, 8, "), "{text}");
+        assert!(text.ends_with(" 42 and 9 others)"), "{text}");
         assert_eq!(account.verdict().expect_err("lost").exit_code(), 2);
     }
 }

@@ -57,13 +57,13 @@ struct Found {
 impl Checked {
     /// Consumes the reader's messages until the end of the input.
     pub(super) async fn read(
-        mut told: mpsc::Receiver<ReaderEvent>,
+        mut events: mpsc::Receiver<ReaderEvent>,
         progress: &Progress,
     ) -> Checked {
         let mut checked = Checked::default();
         let now = Moment::now();
-        while let Some(told) = told.recv().await {
-            match told {
+        while let Some(event) = events.recv().await {
+            match event {
                 ReaderEvent::Batch(batch) => {
                     checked.add(&batch, now);
                     progress.advance(batch.text_bytes, checked.moved.records);
@@ -128,9 +128,9 @@ impl Checked {
                 more => writeln!(text, " (and in {more} more lines)"),
             };
         }
-        let told: u64 = self.problems.iter().map(|found| found.times).sum();
-        if self.wrong > told {
-            let _ = writeln!(text, "and {} other problems", self.wrong - told);
+        let listed: u64 = self.problems.iter().map(|found| found.times).sum();
+        if self.wrong > listed {
+            let _ = writeln!(text, "and {} other problems", self.wrong - listed);
         }
         (!text.is_empty()).then(|| text.trim_end().to_owned())
     }

@@ -103,7 +103,7 @@ pub(super) fn start(
 fn read(reader: Reader, sender: &mpsc::Sender<ReaderEvent>, plan: Plan) {
     let mut batch = Batch::default();
     let mut count = 0;
-    let send = |told| match sender.blocking_send(told) {
+    let send = |event| match sender.blocking_send(event) {
         Ok(()) => ControlFlow::Continue(()),
         Err(_gone) => ControlFlow::Break(()),
     };
@@ -169,8 +169,8 @@ mod tests {
         let choices = Choices::default();
         let mut receiver = start(input, Patience::Whole, choices, plan).expect("a thread");
         let (mut batches, mut problems) = (Vec::new(), Vec::new());
-        while let Some(told) = receiver.blocking_recv() {
-            match told {
+        while let Some(event) = receiver.blocking_recv() {
+            match event {
                 ReaderEvent::Batch(batch) => batches.push(batch),
                 ReaderEvent::Problem(problem) => problems.push(problem.to_string()),
                 ReaderEvent::Layout(_) => {}
@@ -218,12 +218,12 @@ mod tests {
     #[test]
     fn reading_ends_at_a_problem_or_goes_on() {
         let input = "a\tb\nc\td\nno tab\ne\tf\n";
-        let told = "line 3: no tab between key and value; write the key, a tab and the value on one \
+        let expected = "line 3: no tab between key and value; write the key, a tab and the value on one \
                     line";
         let (batches, problems) = all(input, TO_THE_END);
         assert_eq!(
             (lines(&batches), &problems[..]),
-            (vec![1, 2, 4], &[told.to_owned()][..])
+            (vec![1, 2, 4], &[expected.to_owned()][..])
         );
         let stop = Plan {
             to_the_end: false,
@@ -251,9 +251,10 @@ mod tests {
             ..TO_THE_END
         };
         let endless = std::io::repeat(b'x');
-        let mut told = start(endless, Patience::First, Choices::default(), plan).expect("a thread");
-        let Some(ReaderEvent::Problem(problem)) = told.blocking_recv() else {
-            panic!("no problem was told");
+        let mut events =
+            start(endless, Patience::First, Choices::default(), plan).expect("a thread");
+        let Some(ReaderEvent::Problem(problem)) = events.blocking_recv() else {
+            panic!("no problem was reported");
         };
         assert!(
             problem.to_string().starts_with("line 1: more than"),
