@@ -191,7 +191,7 @@ impl Transport {
 
     /// Queues messages for their destination stores. It never blocks and may be called from any
     /// thread.
-    pub(crate) fn send(&self, messages: Vec<PeerMessage>) {
+    pub(crate) fn send(&self, messages: impl IntoIterator<Item = PeerMessage>) {
         for message in messages {
             let store = message.to.store;
             self.queue(store).push(message);

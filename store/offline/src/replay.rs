@@ -136,10 +136,10 @@ impl Replay<'_> {
 
     /// Executes the shard's effects, except that messages are dropped and the data of removed peers
     /// is kept.
-    fn execute(&mut self, effects: Effects<Reply>) -> Result<(), EngineError> {
+    fn execute(&mut self, mut effects: Effects<Reply>) -> Result<(), EngineError> {
         effects.execute(|effect| {
             match effect {
-                Effect::Write(batch) => drop(self.engine.write(&batch)?),
+                Effect::Write(batch) => drop(self.engine.write(batch)?),
                 Effect::ReportDamage(group, _, error) => {
                     self.problems.insert(group, error.to_string());
                 }

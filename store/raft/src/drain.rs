@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 
-use crate::message::Message;
 use crate::raft::{Raft, RoleState, Wait};
 use crate::ready::{Fetch, FetchPurpose, LeadershipChange, Ready, ReadyNumber};
 use crate::types::{Entry, HardState};
@@ -13,6 +12,13 @@ use crate::types::{Entry, HardState};
 impl Raft {
     /// Drains all pending work into a `Ready`, or returns `None` if there is none.
     pub fn ready(&mut self, now: Duration) -> Option<Ready> {
+        let mut ready = Ready::default();
+        self.fill_ready(&mut ready, now).then_some(ready)
+    }
+
+    /// Like [`Raft::ready`], but reuses the buffers of `ready`, whose previous content is discarded.
+    /// Returns whether there is any work.
+    pub fn fill_ready(&mut self, ready: &mut Ready, now: Duration) -> bool {
         self.observe(now);
         if matches!(self.role_state, RoleState::Leader(_)) {
             self.leave_joint_when_due();
@@ -22,22 +28,19 @@ impl Raft {
             let reads = lead.release_reads(self.log.commit());
             self.outbox.reads.extend(reads);
         }
-        let committed = self.drain_committed();
-        let mut ready = Ready {
-            committed,
-            fetch: mem::take(&mut self.outbox.fetch),
-            snapshots: mem::take(&mut self.outbox.snapshots),
-            reads: mem::take(&mut self.outbox.reads),
-            failed_reads: mem::take(&mut self.outbox.failed_reads),
-            leadership: self.drain_leadership(),
-            ..Ready::default()
-        };
-        self.drain_writes(&mut ready);
-        self.drain_messages(&mut ready);
+        ready.committed.clear();
+        self.drain_committed(&mut ready.committed);
+        ready.fetch = mem::take(&mut self.outbox.fetch);
+        ready.snapshots = mem::take(&mut self.outbox.snapshots);
+        ready.reads = mem::take(&mut self.outbox.reads);
+        ready.failed_reads = mem::take(&mut self.outbox.failed_reads);
+        ready.leadership = self.drain_leadership();
+        self.drain_writes(ready);
+        self.drain_messages(ready);
         self.log
             .evict(self.persistence.durable(), self.config.memory_bytes_max);
-        if ready == Ready::default() {
-            return None;
+        if ready.is_empty() {
+            return false;
         }
         ready.number = self.persistence.next_number();
         if ready.must_sync {
@@ -45,7 +48,7 @@ impl Raft {
             self.persistence
                 .begin(ready.number, hard_state, self.log.last().index);
         }
-        Some(ready)
+        true
     }
 
     /// Records that all Readys up to `number` are durable on this peer.
@@ -63,7 +66,10 @@ impl Raft {
     fn drain_writes(&mut self, ready: &mut Ready) {
         let written = self.persistence.written();
         let last = self.log.last().index;
-        ready.entries = self.log.entries(written.next(), last, usize::MAX);
+        ready.entries = mem::take(&mut self.outbox.spare_entries);
+        ready
+            .entries
+            .extend(self.log.in_memory(written.next(), last).cloned());
         let count = ready.entries.len() as u64;
         assert!(
             written.0 + count == last.0,
@@ -74,9 +80,8 @@ impl Raft {
         let is_vote_new = (term, vote) != (self.term, self.vote);
         ready.must_sync = is_vote_new || count > 0 || ready.install.is_some();
         let hard_state = self.hard_state();
-        if ready.must_sync && hard_state != self.persistence.handed() {
-            ready.hard_state = Some(hard_state);
-        }
+        let is_new = ready.must_sync && hard_state != self.persistence.handed();
+        ready.hard_state = is_new.then_some(hard_state);
     }
 
     /// Sorts pending messages into `send` and `send_after_persist`. No message is sent before its
@@ -89,19 +94,20 @@ impl Raft {
             "leads term {} before that is durable",
             self.term
         );
-        let mut sort = |(message, wait): (Message, Wait)| match wait {
-            Wait::No if is_term_durable => ready.send.push(message),
-            _ if is_all_durable => ready.send.push(message),
-            _ => ready.send_after_persist.push(message),
-        };
-        mem::take(&mut self.outbox.messages)
-            .into_iter()
-            .for_each(&mut sort);
+        ready.send.clear();
+        ready.send_after_persist.clear();
+        for (message, wait) in self.outbox.messages.drain(..) {
+            match wait {
+                Wait::No if is_term_durable => ready.send.push(message),
+                _ if is_all_durable => ready.send.push(message),
+                _ => ready.send_after_persist.push(message),
+            }
+        }
     }
 
-    /// Returns the next entries to apply: committed, locally durable and not yet passed to the
+    /// Collects the next entries to apply: committed, locally durable and not yet passed to the
     /// driver.
-    fn drain_committed(&mut self) -> Vec<Entry> {
+    fn drain_committed(&mut self, entries: &mut Vec<Entry>) {
         let from = self.log.handed().next();
         let durable = match planted(Mutant::OwnEntryBeforeFsync) {
             true => self.log.last().index,
@@ -109,14 +115,14 @@ impl Raft {
         };
         let upto = self.log.commit().min(durable);
         if from > upto || self.installing.is_some() {
-            return Vec::new();
+            return;
         }
         let first = self.log.memory_first();
-        let entries = if from >= first {
-            self.log.entries(from, upto, usize::MAX)
+        if from >= first {
+            entries.extend(self.log.in_memory(from, upto).cloned());
         } else {
-            mem::take(&mut self.outbox.provided)
-        };
+            entries.extend(mem::take(&mut self.outbox.provided));
+        }
         if let Some(last) = entries.last() {
             self.log.set_handed(last.id.index);
         } else if !self.outbox.is_fetching && self.log.applied() == self.log.handed() {
@@ -130,7 +136,6 @@ impl Raft {
                 bytes_max: self.config.in_flight_bytes_max,
             });
         }
-        entries
     }
 
     fn drain_leadership(&mut self) -> Option<LeadershipChange> {

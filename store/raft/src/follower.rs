@@ -111,8 +111,11 @@ impl Raft {
             );
         }
         let is_heartbeat = entries.is_empty();
-        for entry in entries {
+        for entry in entries.drain(..) {
             self.take(entry);
+        }
+        if !is_heartbeat {
+            self.outbox.spare_entries = entries;
         }
         self.log.raise_commit(commit.min(upto));
         if is_heartbeat {

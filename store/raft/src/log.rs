@@ -227,16 +227,20 @@ impl Log {
         entries
     }
 
+    /// Returns those of the entries `from..=upto` that are in memory.
+    pub(crate) fn in_memory(&self, from: LogIndex, upto: LogIndex) -> impl Iterator<Item = &Entry> {
+        let first = self.memory_first();
+        let position = |index: LogIndex| {
+            let offset = usize::try_from(index.0.saturating_sub(first.0)).unwrap_or(usize::MAX);
+            offset.min(self.tail.len())
+        };
+        let start = position(from);
+        self.tail.range(start..position(upto.next()).max(start))
+    }
+
     /// Returns the total size of the in-memory entries in `from..=upto`.
     pub(crate) fn bytes_between(&self, from: LogIndex, upto: LogIndex) -> usize {
-        let within = |entry: &&Entry| entry.id.index >= from && entry.id.index <= upto;
-        let first = self.memory_first();
-        let start = usize::try_from(from.0.saturating_sub(first.0)).expect("fits memory");
-        self.tail
-            .range(start.min(self.tail.len())..)
-            .take_while(within)
-            .map(Entry::size)
-            .sum()
+        self.in_memory(from, upto).map(Entry::size).sum()
     }
 
     /// Raises the commit index. A lower value has no effect.

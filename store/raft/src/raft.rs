@@ -105,6 +105,8 @@ pub(crate) struct Outbox {
     pub(crate) is_fetching: bool,
     /// Committed entries read from disk.
     pub(crate) provided: Vec<Entry>,
+    /// The emptied list of the last append, which the next Ready reuses for its entries.
+    pub(crate) spare_entries: Vec<Entry>,
     /// The role, leader and term last reported to the driver.
     pub(crate) reported: Option<LeadershipChange>,
 }

@@ -53,6 +53,21 @@ pub struct Ready {
     pub leadership: Option<LeadershipChange>,
 }
 
+impl Ready {
+    /// Returns whether there is no work.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.must_sync
+            && self.committed.is_empty()
+            && self.send.is_empty()
+            && self.send_after_persist.is_empty()
+            && self.fetch.is_empty()
+            && self.snapshots.is_empty()
+            && self.reads.is_empty()
+            && self.failed_reads.is_empty()
+            && self.leadership.is_none()
+    }
+}
+
 /// A request for entries that were evicted from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {

@@ -15,10 +15,16 @@ use crate::machine::{
 /// is a false positive.
 const FILTER_WORDS: usize = 16;
 
+/// Number of a run's writes to one group that are searched linearly.
+const FIRST_POINTS_MAX: usize = 8;
+
 /// The positions of one group's writes in the run's batch.
 #[derive(Default)]
 pub(crate) struct Overlay {
-    /// Puts and deletes, by the hashes of their keys.
+    /// The first puts and deletes, with the hashes of their keys. Most runs have no more, and this
+    /// list keeps its capacity between runs.
+    first_points: Vec<(u64, usize)>,
+    /// Later puts and deletes, by the hashes of their keys.
     points: BTreeSet<(u64, usize)>,
     /// A Bloom filter of those hashes: most keys that are read were not written in the same run.
     filter: [u64; FILTER_WORDS],
@@ -42,21 +48,30 @@ impl Overlay {
             0 => None,
             _ => {
                 let points = self.points.range((hash, 0)..(hash, usize::MAX));
-                points.map(|it| it.1).rfind(concerns)
+                let first_points = self.first_points.iter().filter(|it| it.0 == hash);
+                first_points.chain(points).map(|it| it.1).rfind(concerns)
             }
         };
         operations.get(point.max(self.ranges.iter().copied().rfind(concerns))?)
     }
 
     /// Moves the writes of one command into the batch.
-    pub(crate) fn commit(&mut self, writes: Vec<Write>, batch: &mut WriteBatch) {
+    pub(crate) fn commit(
+        &mut self,
+        writes: impl IntoIterator<Item = Write>,
+        batch: &mut WriteBatch,
+    ) {
         for write in writes {
             match &write {
                 Write::Put(key, _) | Write::Delete(key) => {
                     let hash = xxh3_64(key);
                     let (word, bit) = place_in_filter(hash);
                     self.filter[word] |= bit;
-                    self.points.insert((hash, batch.len()));
+                    if self.first_points.len() < FIRST_POINTS_MAX {
+                        self.first_points.push((hash, batch.len()));
+                    } else {
+                        self.points.insert((hash, batch.len()));
+                    }
                 }
                 Write::DeleteRange(_) | Write::Ingest(_) => self.ranges.push(batch.len()),
             }
@@ -70,6 +85,7 @@ impl Overlay {
     }
 
     pub(crate) fn clear(&mut self) {
+        self.first_points.clear();
         self.points.clear();
         self.filter = [0; FILTER_WORDS];
         self.ranges.clear();

@@ -1,9 +1,13 @@
 //! The order in which a run's effects are executed. Production threads, the simulator and tests all
 //! use the same order, because they all call [`Effects::execute`].
 
+use std::mem::take;
+use std::vec::Drain;
+
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
 use tinykv_raft::{GroupId, PeerId};
+use tinykv_wal::Batch;
 
 use crate::effects::{
     Check, Destroy, Dropped, Effects, EntryFetch, LeaseCell, LogWrite, Observed, RegionChange,
@@ -16,7 +20,7 @@ use crate::region::StoreId;
 
 /// One action for the shell to execute. The fields of [`Effects`] describe each kind in detail.
 #[derive(Debug)]
-pub enum Effect<R> {
+pub enum Effect<'a, R> {
     /// Clear the group's lease cell.
     VoidLease(GroupId),
     /// Route this group's events to this shard.
@@ -24,9 +28,9 @@ pub enum Effect<R> {
     /// Count a message that was not processed.
     CountDropped(Dropped),
     /// Send these messages immediately.
-    Send(Vec<PeerMessage>),
+    Send(Drain<'a, PeerMessage>),
     /// Write the batch to the LSM. It must be visible when the shell returns.
-    Write(WriteBatch),
+    Write(&'a WriteBatch),
     /// Report a damaged replica.
     ReportDamage(GroupId, PeerId, ReadError),
     /// Publish a change of a region, a change of its leader, or its removal.
@@ -66,9 +70,11 @@ pub enum Effect<R> {
 impl<R> Effects<R> {
     /// Passes every effect to `shell`, in the order required for safety. The next run may begin
     /// once all are done. An error is fatal for the process, and no later effect may be executed.
+    ///
+    /// The effects are left empty, and [`crate::Shard::recycle`] can reuse their buffers.
     pub fn execute<E>(
-        mut self,
-        mut shell: impl FnMut(Effect<R>) -> Result<(), E>,
+        &mut self,
+        mut shell: impl FnMut(Effect<'_, R>) -> Result<(), E>,
     ) -> Result<(), E> {
         let shell = &mut shell;
         let mut persist = self.log_write();
@@ -78,53 +84,54 @@ impl<R> Effects<R> {
         let regions = self.region_changes.iter().filter_map(RegionChange::region);
 
         // Revoke leases before sending any message that may end them (C2).
-        each(self.lease_voids, Effect::VoidLease, shell)?;
+        each(self.lease_voids.drain(..), Effect::VoidLease, shell)?;
         // A store that learns of a child may write to it immediately.
         each(regions, |region| Effect::Route(region.id), shell)?;
-        each(self.dropped, Effect::CountDropped, shell)?;
+        each(self.dropped.drain(..), Effect::CountDropped, shell)?;
         if !self.messages.is_empty() {
-            shell(Effect::Send(self.messages))?;
+            shell(Effect::Send(self.messages.drain(..)))?;
         }
         // Appends do not depend on applied state, so their sync can overlap with the apply write.
         each(appends, Effect::Persist, shell)?;
         if !self.apply.is_empty() {
-            shell(Effect::Write(self.apply))?;
+            shell(Effect::Write(&self.apply))?;
+            self.apply.clear();
         }
         // Reply only after the write and the resulting region are visible to the client. Report
         // damage first, because a damaged replica may be destroyed in the same run.
-        for (group, peer, error) in self.damaged {
+        for (group, peer, error) in self.damaged.drain(..) {
             shell(Effect::ReportDamage(group, peer, error))?;
         }
-        each(self.region_changes, Effect::Publish, shell)?;
-        for (waiter, outcome) in self.replies {
+        each(self.region_changes.drain(..), Effect::Publish, shell)?;
+        for (waiter, outcome) in self.replies.drain(..) {
             shell(Effect::Reply(waiter, outcome))?;
         }
         // A lease refers to the published region, so grant it after publishing.
-        each(self.leases, Effect::GrantLease, shell)?;
-        each(self.observed, Effect::Observe, shell)?;
+        each(self.leases.drain(..), Effect::GrantLease, shell)?;
+        each(self.observed.drain(..), Effect::Observe, shell)?;
         each(persist, Effect::Persist, shell)?;
         // All LSM reads below see this run's writes.
-        each(self.entry_fetches, Effect::FetchEntries, shell)?;
-        each(self.value_fetches, Effect::FetchValues, shell)?;
+        each(self.entry_fetches.drain(..), Effect::FetchEntries, shell)?;
+        each(self.value_fetches.drain(..), Effect::FetchValues, shell)?;
         if !self.prefetches.is_empty() {
-            shell(Effect::Prefetch(self.prefetches))?;
+            shell(Effect::Prefetch(take(&mut self.prefetches)))?;
         }
-        each(self.checks, Effect::Check, shell)?;
-        let sends = self.snapshot_sends.into_iter().map(Box::new);
+        each(self.checks.drain(..), Effect::Check, shell)?;
+        let sends = self.snapshot_sends.drain(..).map(Box::new);
         each(sends, Effect::SendSnapshot, shell)?;
-        each(self.snapshot_installs, Effect::Install, shell)?;
-        each(self.snapshot_discards, Effect::Discard, shell)?;
-        each(self.destroys, Effect::Destroy, shell)?;
-        if self.flush {
+        each(self.snapshot_installs.drain(..), Effect::Install, shell)?;
+        each(self.snapshot_discards.drain(..), Effect::Discard, shell)?;
+        each(self.destroys.drain(..), Effect::Destroy, shell)?;
+        if take(&mut self.flush) {
             shell(Effect::Flush)?;
         }
-        each(self.local, Effect::Post, shell)?;
-        each(self.watched_stores, Effect::Watch, shell)
+        each(self.local.drain(..), Effect::Post, shell)?;
+        each(self.watched_stores.take(), Effect::Watch, shell)
     }
 
     fn log_write(&mut self) -> Option<LogWrite> {
-        let batch = std::mem::take(&mut self.wal);
-        let messages = std::mem::take(&mut self.messages_after_persist);
+        let batch = Batch::from(take_exact(&mut self.wal.records));
+        let messages = take_exact(&mut self.messages_after_persist);
         let is_empty = batch.is_empty() && messages.is_empty();
         assert!(
             is_empty || self.persist.is_some(),
@@ -135,8 +142,15 @@ impl<R> Effects<R> {
             batch,
             messages,
         };
-        self.persist.map(write)
+        self.persist.take().map(write)
     }
+}
+
+/// Moves the items to a list of their exact size, and leaves the capacity behind.
+fn take_exact<T>(items: &mut Vec<T>) -> Vec<T> {
+    let mut taken = Vec::with_capacity(items.len());
+    taken.append(items);
+    taken
 }
 
 fn only_appends(write: &LogWrite) -> bool {
@@ -145,10 +159,10 @@ fn only_appends(write: &LogWrite) -> bool {
     records.all(|record| matches!(record, Entries { .. } | HardState { .. }))
 }
 
-fn each<T, R, E>(
+fn each<'a, T, R, E>(
     effects: impl IntoIterator<Item = T>,
-    effect: impl Fn(T) -> Effect<R>,
-    shell: &mut impl FnMut(Effect<R>) -> Result<(), E>,
+    effect: impl Fn(T) -> Effect<'a, R>,
+    shell: &mut impl FnMut(Effect<'_, R>) -> Result<(), E>,
 ) -> Result<(), E> {
     effects.into_iter().map(effect).try_for_each(shell)
 }

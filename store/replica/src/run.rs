@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tinykv_lsm::WriteBatch;
+use tinykv_raft::Ready;
 use tinykv_raft::{EntryId, GroupId, PeerId, ReadyNumber};
 use tinykv_wal::{Batch, Record};
 
 use crate::config::ShardConfig;
 use crate::effects::{DropReason, Dropped, Effects, RegionChange};
 use crate::machine::Reader;
+use crate::machine::Write;
 use crate::outcome::{Outcome, Refusal, WaiterId};
 use crate::region::StoreId;
 use crate::stall::StallDetector;
@@ -27,6 +29,10 @@ pub(crate) struct Run<'a, R> {
     pub(crate) stall: StallDetector,
     /// The peers to notify when this run's records are durable.
     pub(crate) awaiting: Vec<Awaiting>,
+    /// A buffer for the work of one Raft core at a time.
+    pub(crate) ready: Ready,
+    /// A buffer for the writes of one command at a time. It is empty between commands.
+    pub(crate) writes: Vec<Write>,
 }
 
 /// A peer that is waiting for a run's records to become durable.
@@ -61,6 +67,8 @@ impl<'a, R> Run<'a, R> {
             fresh: BTreeSet::new(),
             stall: StallDetector::default(),
             awaiting: Vec::new(),
+            ready: Ready::default(),
+            writes: Vec::new(),
         }
     }
 

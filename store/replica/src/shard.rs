@@ -6,6 +6,7 @@ mod merging;
 mod placing;
 mod priority;
 mod recovery;
+mod replicas;
 mod routing;
 mod splitting;
 mod unidentified;
@@ -15,21 +16,25 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_raft::Ready;
 use tinykv_raft::{GroupId, LeaderPriority, PeerId};
 
 use crate::config::ShardConfig;
 use crate::effects::{Effects, PersistToken, RegionChange};
 use crate::event::Event;
+use crate::machine::Write;
 use crate::machine::{Reader, StateMachine};
 use crate::presence::Presence;
 use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
+use crate::replica::Life;
 use crate::replica::{GroupStatus, Replica};
 use crate::run::{Awaiting, Run};
 use crate::stall::StallDetector;
 use crate::tombstone::{Stage, Tombstone};
 
 use self::hibernation::Sleepers;
+use self::replicas::{Handle, Replicas};
 
 pub use self::placing::recover_beside;
 pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
@@ -42,13 +47,14 @@ pub type Factory<S> = Box<dyn Fn(GroupId) -> S + Send>;
 pub struct Shard<S: StateMachine> {
     config: ShardConfig,
     factory: Factory<S>,
-    replicas: BTreeMap<GroupId, Replica<S>>,
+    replicas: Replicas<S>,
     tombstones: BTreeMap<GroupId, Tombstone>,
     /// Runs whose records are not yet known to be durable, oldest first.
     unpersisted: VecDeque<Unpersisted>,
     last_token: PersistToken,
-    /// The groups that received an event in this run.
-    touched: BTreeSet<GroupId>,
+    /// The peers that wait for the runs in `unpersisted`, oldest first.
+    awaiting: VecDeque<(PersistToken, Awaiting)>,
+    buffers: Buffers<S::Reply>,
     /// The local children of splits, by parent. Some may have been destroyed.
     children: BTreeMap<GroupId, BTreeSet<GroupId>>,
     /// The children activated by a split that the last run applied.
@@ -77,7 +83,24 @@ struct Unpersisted {
     since: Duration,
     /// Whether the run wrote records. A run that only sends messages needs no sync of its own.
     has_records: bool,
+}
+
+/// Empty lists that keep their capacity between runs, so that a run allocates none of its own.
+struct Buffers<R> {
+    effects: Effects<R>,
     awaiting: Vec<Awaiting>,
+    ready: Ready,
+    writes: Vec<Write>,
+    finished: Vec<Handle>,
+}
+
+impl<R> Buffers<R> {
+    /// Lends the buffers to a run, or takes them back.
+    fn swap(&mut self, run: &mut Run<'_, R>) {
+        std::mem::swap(&mut self.awaiting, &mut run.awaiting);
+        std::mem::swap(&mut self.ready, &mut run.ready);
+        std::mem::swap(&mut self.writes, &mut run.writes);
+    }
 }
 
 impl<S: StateMachine> Shard<S> {
@@ -88,11 +111,18 @@ impl<S: StateMachine> Shard<S> {
             stall: StallDetector::default(),
             config,
             factory,
-            replicas: BTreeMap::new(),
+            replicas: Replicas::new(),
             tombstones: BTreeMap::new(),
             unpersisted: VecDeque::new(),
             last_token: PersistToken(0),
-            touched: BTreeSet::new(),
+            awaiting: VecDeque::new(),
+            buffers: Buffers {
+                effects: Effects::default(),
+                awaiting: Vec::new(),
+                ready: Ready::default(),
+                writes: Vec::new(),
+                finished: Vec::new(),
+            },
             children: BTreeMap::new(),
             newly_awake: BTreeSet::new(),
             tombstones_awaiting_split: BTreeSet::new(),
@@ -127,6 +157,8 @@ impl<S: StateMachine> Shard<S> {
         let is_priority_new = self.choose_priority(inbox);
         let config = self.config.clone();
         let mut run = Run::new(now, &config, reader);
+        std::mem::swap(&mut run.effects, &mut self.buffers.effects);
+        self.buffers.swap(&mut run);
         run.fresh = std::mem::take(&mut self.fresh);
         run.stall = std::mem::take(&mut self.stall);
         if is_priority_new {
@@ -140,37 +172,42 @@ impl<S: StateMachine> Shard<S> {
         self.finish(run)
     }
 
+    /// Keeps the buffers of executed effects for the next run. Calling this is optional.
+    pub fn recycle(&mut self, effects: Effects<S::Reply>) {
+        assert!(
+            effects.replies.is_empty() && effects.persist.is_none(),
+            "effects are recycled before they are executed"
+        );
+        self.buffers.effects = effects;
+    }
+
     /// Checks, in debug builds, that every touched peer is in a consistent lifecycle state.
     fn check_lives(&self) {
         if cfg!(debug_assertions) {
-            let touched = self.touched.iter();
-            let replicas = touched.filter_map(|group| self.replicas.get(group));
-            replicas.for_each(Replica::check_life);
+            self.replicas.touched().for_each(Replica::check_life);
         }
     }
 
     /// Returns the shard's replicas with their group ids.
     pub fn replicas(&self) -> impl Iterator<Item = (GroupId, &Replica<S>)> {
-        self.replicas
-            .iter()
-            .map(|(group, replica)| (*group, replica))
+        self.replicas.iter()
     }
 
     /// Returns the local replica of `group`.
     pub fn replica(&self, group: GroupId) -> Option<&Replica<S>> {
-        self.replicas.get(&group)
+        self.replicas.get(group)
     }
 
     /// Returns the ids of the shard's groups, ascending.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.replicas.keys().copied()
+        self.replicas.iter().map(|(group, _)| group)
     }
 
     /// Returns the hash of the shard's peers and their epochs.
     pub fn presence(&self) -> Presence {
         let mut presence = Presence::default();
-        for (group, replica) in &self.replicas {
-            presence.add(*group, replica.peer().id, replica.epoch());
+        for (group, replica) in self.replicas.iter() {
+            presence.add(group, replica.peer().id, replica.epoch());
         }
         presence
     }
@@ -190,46 +227,47 @@ impl<S: StateMachine> Shard<S> {
             .replicas
             .iter()
             .filter(|(_, replica)| replica.is_leader());
-        led.map(|(group, _)| *group)
+        led.map(|(group, _)| group)
     }
 
     /// Returns the local peer of `group`.
     pub fn peer(&self, group: GroupId) -> Option<Peer> {
-        self.replicas.get(&group).map(Replica::peer)
+        self.replicas.get(group).map(Replica::peer)
     }
 
     /// Returns a copy of a group's status. Not for hot paths.
     pub fn status(&self, group: GroupId) -> Option<GroupStatus> {
         self.replicas
-            .get(&group)
+            .get(group)
             .map(|replica| replica.status(self.now, &self.config))
     }
 
     /// Returns the lifecycle state of a local peer.
     #[cfg(test)]
-    pub(crate) fn life(&self, group: GroupId) -> &crate::replica::Life {
-        self.replicas[&group].life()
+    pub(crate) fn life(&self, group: GroupId) -> &Life {
+        self.replicas.get(group).expect("a local peer").life()
     }
 
     /// Returns the state machine of a local group.
     pub fn machine(&self, group: GroupId) -> Option<&S> {
-        self.replicas.get(&group).map(Replica::machine)
+        self.replicas.get(group).map(Replica::machine)
     }
 
     /// Ends a run: finishes each touched group, destroys removed peers and registers the records to
     /// persist.
     fn finish(&mut self, mut run: Run<'_, S::Reply>) -> Effects<S::Reply> {
-        let mut finished = BTreeSet::new();
-        while let Some(group) = self.touched.pop_first() {
-            self.finish_group(group, &mut run);
-            finished.insert(group);
+        let mut finished = std::mem::take(&mut self.buffers.finished);
+        while let Some(handle) = self.replicas.pop_touched() {
+            self.finish_group(handle, &mut run);
+            finished.push(handle);
         }
-        for group in finished {
-            if let Some(replica) = self.replicas.get_mut(&group) {
+        for handle in finished.drain(..) {
+            if let Some(replica) = self.replicas.at(handle) {
                 replica.end_run();
             }
-            self.note_sleep(group);
+            self.note_sleep(handle.group);
         }
+        self.buffers.finished = finished;
         run.effects.watched_stores = self.sleepers.take_news();
         self.fresh = std::mem::take(&mut run.fresh);
         self.stall = std::mem::take(&mut run.stall);
@@ -245,43 +283,50 @@ impl<S: StateMachine> Shard<S> {
                 token: self.last_token,
                 since: run.now,
                 has_records: !run.effects.wal.is_empty(),
-                awaiting: run.awaiting,
             });
+            let token = self.last_token;
+            self.awaiting
+                .extend(run.awaiting.drain(..).map(|it| (token, it)));
         }
+        self.buffers.swap(&mut run);
         run.effects
     }
 
-    fn finish_group(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
+    fn finish_group(&mut self, handle: Handle, run: &mut Run<'_, S::Reply>) {
+        let group = handle.group;
         if !self.is_shut_down {
             // Apply resumes in the run in which the last birth record is known to be durable.
             // Several splits may follow each other.
-            self.prepare_split(group, run);
+            self.prepare_split(handle, run);
             loop {
-                let Some(replica) = self.replicas.get_mut(&group) else {
+                let Some(replica) = self.replicas.at(handle) else {
                     return;
                 };
                 replica.finish(run);
-                if !self.prepare_split(group, run) {
+                if !self.prepare_split(handle, run) {
                     break;
                 }
             }
         }
-        let Some(replica) = self.replicas.get_mut(&group) else {
+        let Some(replica) = self.replicas.at(handle) else {
             return;
         };
         replica.stop_if_wanted(run);
+        if matches!(replica.life(), Life::Active) {
+            return replica.check_life();
+        }
         if replica.life().is_damaged() && replica.owes_children() {
             self.fail_waiting_children(group, run);
         }
         self.destroy_removed(group, run);
-        if let Some(replica) = self.replicas.get(&group) {
+        if let Some(replica) = self.replicas.get(group) {
             replica.check_life();
         }
     }
 
     /// Destroys a removed peer once no local group needs its log.
     fn destroy_removed(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
-        let Some(replica) = self.replicas.get_mut(&group) else {
+        let Some(replica) = self.replicas.get_mut(group) else {
             return;
         };
         if !replica.life().is_removing() {
@@ -295,7 +340,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn destroy(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
-        if let Some(replica) = self.replicas.remove(&group) {
+        if let Some(replica) = self.replicas.remove(group) {
             let record = replica.destroy(run);
             if record.leftover.is_none() {
                 self.range_owners.release(group);
@@ -313,7 +358,7 @@ impl<S: StateMachine> Shard<S> {
         // A damaged peer never announced its recovered or initial region, but its destruction still
         // drops that range. No other group may claim the range until then.
         for (group, ..) in &run.effects.damaged {
-            if let Some(region) = self.replicas.get(group).and_then(Replica::region) {
+            if let Some(region) = self.replicas.get(*group).and_then(Replica::region) {
                 self.range_owners.keep(*group, region.range());
             }
         }

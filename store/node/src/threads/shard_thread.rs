@@ -170,14 +170,15 @@ impl<S: StateMachine> ShardThread<S> {
         published.set(since);
     }
 
-    fn execute(&mut self, effects: Effects<S::Reply>) -> Result<(), Stopped> {
+    fn execute(&mut self, mut effects: Effects<S::Reply>) -> Result<(), Stopped> {
         effects.execute(|effect| self.execute_one(effect))?;
+        self.shard.recycle(effects);
         self.hibernating.set(self.shard.hibernating());
         Ok(())
     }
 
     /// Executes one effect. Work passed to other threads reports its result through the inbox.
-    fn execute_one(&mut self, effect: Effect<S::Reply>) -> Result<(), Stopped> {
+    fn execute_one(&mut self, effect: Effect<'_, S::Reply>) -> Result<(), Stopped> {
         match effect {
             Effect::VoidLease(group) => {
                 self.directory.void_lease(group);
@@ -189,7 +190,7 @@ impl<S: StateMachine> ShardThread<S> {
             }
             Effect::Send(messages) => self.transport.send(messages),
             Effect::Write(batch) => {
-                if let Err(error) = self.engine.write(&batch) {
+                if let Err(error) = self.engine.write(batch) {
                     self.fatal_errors.stop(&error);
                     return Err(Stopped);
                 }

@@ -235,7 +235,10 @@ impl<S: StateMachine> Replica<S> {
                 .as_ref()
                 .map_or(&nothing, |parked| &parked.fetched),
             state: &state,
-            staged: Staged::default(),
+            staged: Staged {
+                writes: std::mem::take(&mut run.writes),
+                ..Staged::default()
+            },
         };
         let result = self
             .machine
@@ -256,7 +259,7 @@ impl<S: StateMachine> Replica<S> {
     fn commit_staged(
         &mut self,
         entry: EntryId,
-        staged: Staged,
+        mut staged: Staged,
         state: &RegionState,
         run: &mut Run<'_, S::Reply>,
     ) {
@@ -265,7 +268,9 @@ impl<S: StateMachine> Replica<S> {
         } else {
             Vec::new()
         };
-        self.overlay.commit(staged.writes, &mut run.effects.apply);
+        self.overlay
+            .commit(staged.writes.drain(..), &mut run.effects.apply);
+        run.writes = staged.writes;
         if let Some(machine) = staged.machine {
             self.is_state_dirty = true;
             let state = self.set_state(RegionState {

@@ -23,18 +23,20 @@ impl<S: StateMachine> Replica<S> {
         self.ask_reads(run);
         self.apply_committed(run);
         let mut has_appended = false;
+        let mut ready = std::mem::take(&mut run.ready);
         while !matches!(self.life, Life::Removing(_)) {
             self.hand_over_when_drained(run);
-            let Some(ready) = self.raft.ready(run.now) else {
+            if !self.raft.fill_ready(&mut ready, run.now) {
                 break;
-            };
+            }
             has_appended |= !ready.entries.is_empty();
-            self.take_ready(ready, run);
+            self.take_ready(&mut ready, run);
             self.apply_committed(run);
             if self.life.is_damaged() {
                 return;
             }
         }
+        run.ready = ready;
         self.time_writes(has_appended, run);
         self.discard_offer(run);
         self.drive_merge(run);
@@ -52,7 +54,7 @@ impl<S: StateMachine> Replica<S> {
         self.is_being_checked = false;
     }
 
-    fn take_ready(&mut self, ready: Ready, run: &mut Run<'_, S::Reply>) {
+    fn take_ready(&mut self, ready: &mut Ready, run: &mut Run<'_, S::Reply>) {
         if let Some(hard_state) = ready.hard_state
             && !planted(Mutant::VoteNotPersisted)
         {
@@ -66,10 +68,10 @@ impl<S: StateMachine> Replica<S> {
             self.log.on_append(last.id.index, bytes);
             run.record(Record::Entries {
                 group: self.group,
-                entries: ready.entries,
+                entries: std::mem::take(&mut ready.entries),
             });
         }
-        if let Some(metadata) = ready.install {
+        if let Some(metadata) = ready.install.take() {
             self.begin_install(metadata, run);
         }
         if ready.must_sync || !ready.send_after_persist.is_empty() {
@@ -78,20 +80,20 @@ impl<S: StateMachine> Replica<S> {
         if let Some(change) = ready.leadership {
             self.on_leadership(change, run);
         }
-        for message in ready.send {
+        for message in ready.send.drain(..) {
             self.send(message, run);
         }
-        for message in ready.send_after_persist {
+        for message in ready.send_after_persist.drain(..) {
             if let Some(to) = self.find_peer(message.to) {
                 let message = self.envelope(to, PeerBody::Raft(message));
                 run.effects.messages_after_persist.push(message);
             }
         }
-        for entry in ready.committed {
+        for entry in ready.committed.drain(..) {
             self.committed_bytes += entry.size();
             self.committed.push_back(entry);
         }
-        for fetch in ready.fetch {
+        for fetch in ready.fetch.drain(..) {
             let request = EntryFetch {
                 group: self.group,
                 peer: self.peer.id,
@@ -99,11 +101,11 @@ impl<S: StateMachine> Replica<S> {
             };
             run.effects.entry_fetches.push(request);
         }
-        self.snapshots_wanted.extend(ready.snapshots);
-        for read in ready.reads {
+        self.snapshots_wanted.append(&mut ready.snapshots);
+        for read in ready.reads.drain(..) {
             self.requests.reads_confirmed(read.id, read.index);
         }
-        for id in ready.failed_reads {
+        for id in ready.failed_reads.drain(..) {
             for read in self.requests.take_failed_reads(id) {
                 run.refuse(Some(read.waiter), self.not_leader());
             }

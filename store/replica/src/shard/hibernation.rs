@@ -61,7 +61,7 @@ impl Sleepers {
 impl<S: StateMachine> Shard<S> {
     /// Updates the hibernation index for a touched group, which may have been destroyed.
     pub(super) fn note_sleep(&mut self, group: GroupId) {
-        let replica = self.replicas.get(&group);
+        let replica = self.replicas.get(group);
         match replica.is_some_and(|replica| !replica.is_hibernating()) {
             true => self.sleepers.awake.insert(group),
             false => self.sleepers.awake.remove(&group),
@@ -73,7 +73,7 @@ impl<S: StateMachine> Shard<S> {
 
     /// Returns the number of hibernating groups.
     pub fn hibernating(&self) -> usize {
-        self.replicas.len() - self.sleepers.awake.len()
+        self.replicas.iter().count() - self.sleepers.awake.len()
     }
 
     pub(super) fn on_store_lost(&mut self, store: StoreId, run: &mut Run<'_, S::Reply>) {
@@ -82,13 +82,12 @@ impl<S: StateMachine> Shard<S> {
             .replicas
             .iter()
             .filter(|(_, it)| it.sleeps_under(store));
-        let led: Vec<GroupId> = led.map(|(group, _)| *group).collect();
+        let led: Vec<GroupId> = led.map(|(group, _)| group).collect();
         self.stagger(&led, store, run);
         let groups: Vec<GroupId> = self.sleepers.watched.keys().copied().collect();
         for group in groups {
-            if let Some(replica) = self.replicas.get_mut(&group) {
+            if let Some(replica) = self.touch(group) {
                 replica.on_store_lost(store, run);
-                self.touched.insert(group);
             }
         }
     }
@@ -99,7 +98,7 @@ impl<S: StateMachine> Shard<S> {
             leader.is_some_and(|leader| leader.store == store)
         };
         let led = self.replicas.iter().filter(|(_, it)| leader_is_there(it));
-        let led: Vec<GroupId> = led.map(|(group, _)| *group).collect();
+        let led: Vec<GroupId> = led.map(|(group, _)| group).collect();
         self.stagger(&led, store, run);
     }
 
@@ -107,9 +106,8 @@ impl<S: StateMachine> Shard<S> {
     fn stagger(&mut self, led: &[GroupId], dead: StoreId, run: &mut Run<'_, S::Reply>) {
         let between = between_campaigns(run.config, led.len());
         for (nth, group) in (0_u32..).zip(led) {
-            if let Some(replica) = self.replicas.get_mut(group) {
+            if let Some(replica) = self.touch(*group) {
                 replica.on_leader_dead(between * nth, dead, run);
-                self.touched.insert(*group);
             }
         }
     }

@@ -122,7 +122,7 @@ impl<S: StateMachine> Shard<S> {
             LocalBody::DestroySource { recorded } => {
                 return self.on_destroy_source(to, recorded, run);
             }
-            body if !self.replicas.contains_key(&to) => {
+            body if !self.replicas.contains(to) => {
                 return self.answer_for(from, to, body, run);
             }
             _ => {}
@@ -235,17 +235,17 @@ impl<S: StateMachine> Shard<S> {
     ) {
         if !self
             .replicas
-            .get(&group)
+            .get(group)
             .is_some_and(|it| it.may_be_taken_over())
         {
             return;
         }
-        self.touched.insert(group);
+        self.touch(group);
         self.range_owners.release(group);
         let Some(record) = recorded else {
             return self.destroy(group, run);
         };
-        if let Some(replica) = self.replicas.remove(&group) {
+        if let Some(replica) = self.replicas.remove(group) {
             replica.end_unrecorded(run);
             let mut tombstone = Tombstone::recording(*record);
             tombstone.on_recorded::<S>(group, run);

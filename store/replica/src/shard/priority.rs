@@ -41,10 +41,8 @@ impl<S: StateMachine> Shard<S> {
 
     /// Applies the run's priority to every peer.
     pub(super) fn spread_priority(&mut self, run: &Run<'_, S::Reply>) {
-        for (group, replica) in &mut self.replicas {
-            replica.set_leader_priority(run.config.leader_priority, run);
-            self.touched.insert(*group);
-        }
+        self.replicas
+            .touch_all(|replica| replica.set_leader_priority(run.config.leader_priority, run));
     }
 
     /// Passes the age of the oldest write in flight to the stall detector, and writes a probe if

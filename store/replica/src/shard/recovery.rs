@@ -164,7 +164,6 @@ impl<S: StateMachine> Shard<S> {
                 }
             }
             shard.replicas.insert(group, replica);
-            shard.touched.insert(group);
         }
         let effects = shard.finish(run);
         Ok((shard, effects))

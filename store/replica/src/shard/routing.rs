@@ -78,7 +78,7 @@ impl<S: StateMachine> Shard<S> {
             }
             Event::Flushed(flushed) => self.on_flushed(&flushed, run),
             Event::ReadInLease(group) => {
-                if let Some(replica) = self.replicas.get_mut(&group) {
+                if let Some(replica) = self.replicas.get_mut(group) {
                     replica.on_read_in_lease();
                 }
             }
@@ -109,19 +109,15 @@ impl<S: StateMachine> Shard<S> {
                 self.new_peers_from.get_or_insert(first);
             }
             Event::EvictLeaders { deadline } => {
-                for (group, replica) in &mut self.replicas {
-                    replica.evict(deadline, run);
-                    self.touched.insert(*group);
-                }
+                self.replicas
+                    .touch_all(|replica| replica.evict(deadline, run));
             }
             Event::Shutdown => self.on_shutdown(run),
         }
     }
 
     pub(super) fn touch(&mut self, group: GroupId) -> Option<&mut Replica<S>> {
-        let replica = self.replicas.get_mut(&group)?;
-        self.touched.insert(group);
-        Some(replica)
+        self.replicas.touch(group)
     }
 
     /// Returns the replica for a request, or rejects the request if there is none or the shard is
@@ -136,11 +132,11 @@ impl<S: StateMachine> Shard<S> {
             run.refuse(waiter, Refusal::ShuttingDown);
             return None;
         }
-        if !self.replicas.contains_key(&group) {
+        let replica = self.touch(group);
+        if replica.is_none() {
             run.refuse(waiter, Refusal::RegionNotFound);
-            return None;
         }
-        self.touch(group)
+        replica
     }
 
     fn on_admin(&mut self, request: AdminRequest, run: &mut Run<'_, S::Reply>) {
@@ -167,26 +163,28 @@ impl<S: StateMachine> Shard<S> {
             if done.has_records {
                 run.stall.on_persisted(run.now - done.since, run.now);
             }
-            for waiting in done.awaiting {
-                let (group, peer) = (waiting.group, waiting.peer);
-                if let Durable::Tombstone = waiting.what {
-                    self.on_tombstone_durable(group, peer, run);
-                    continue;
-                }
-                let Some(replica) = self.touch(group).filter(|r| r.peer().id == peer) else {
-                    continue;
-                };
-                let parent = replica.parent().map(|parent| parent.group);
-                match waiting.what {
-                    Durable::Birth => {
-                        replica.on_birth_durable(run);
-                        // The parent can apply the split now.
-                        self.touched.extend(parent);
+        }
+        while let Some((_, waiting)) = self.awaiting.pop_front_if(|it| it.0 <= token) {
+            let (group, peer) = (waiting.group, waiting.peer);
+            if let Durable::Tombstone = waiting.what {
+                self.on_tombstone_durable(group, peer, run);
+                continue;
+            }
+            let Some(replica) = self.touch(group).filter(|r| r.peer().id == peer) else {
+                continue;
+            };
+            let parent = replica.parent().map(|parent| parent.group);
+            match waiting.what {
+                Durable::Birth => {
+                    replica.on_birth_durable(run);
+                    // The parent can apply the split now.
+                    if let Some(parent) = parent {
+                        self.touch(parent);
                     }
-                    Durable::Ready(number) => replica.on_ready_durable(number),
-                    Durable::Installing(snapshot) => replica.on_installing_durable(snapshot, run),
-                    Durable::Tombstone => {}
                 }
+                Durable::Ready(number) => replica.on_ready_durable(number),
+                Durable::Installing(snapshot) => replica.on_installing_durable(snapshot, run),
+                Durable::Tombstone => {}
             }
         }
     }
@@ -225,10 +223,16 @@ impl<S: StateMachine> Shard<S> {
             PeerBody::Raft(raft)
                 if matches!(raft.body, MessageBody::Append(_) | MessageBody::VoteRequest(_))
         );
-        let range_owners = Arc::clone(&self.range_owners);
+        // All shards share this reference count, and few messages carry a range.
+        let range_owners = message
+            .range
+            .as_ref()
+            .map(|_| Arc::clone(&self.range_owners));
         match self.addressee(&message, creates, run) {
             Ok(replica) => {
-                replica.hear_range(&message, &range_owners);
+                if let Some(range_owners) = range_owners {
+                    replica.hear_range(&message, &range_owners);
+                }
                 replica.on_message(message, run);
             }
             Err(reason) => {
@@ -280,11 +284,11 @@ impl<S: StateMachine> Shard<S> {
         {
             return Err(DropReason::DeadPeer);
         }
-        if let Some(replica) = self.replicas.get_mut(&group) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             let here = replica.peer().id;
             if to.id > here && creates && message.epoch.conf_ver > replica.epoch().conf_ver {
                 replica.on_removed();
-                self.touched.insert(group);
+                self.touch(group);
             }
             match to.id.cmp(&here) {
                 std::cmp::Ordering::Less => return Err(DropReason::DeadPeer),
@@ -309,7 +313,7 @@ impl<S: StateMachine> Shard<S> {
             .peer(id)
             .is_some_and(|peer| peer.store == store);
         let is_here = store == self.config.store && is_member;
-        if self.is_shut_down || is_dead || !is_here || self.replicas.contains_key(&group) {
+        if self.is_shut_down || is_dead || !is_here || self.replicas.contains(group) {
             return;
         }
         let range = birth.state.region.range();
@@ -319,7 +323,6 @@ impl<S: StateMachine> Shard<S> {
         let machine = (self.factory)(group);
         let replica = Replica::create_founder(birth, machine, run);
         self.replicas.insert(group, replica);
-        self.touched.insert(group);
     }
 
     fn on_forget(&mut self, group: GroupId, peer: PeerId, run: &mut Run<'_, S::Reply>) {
@@ -343,16 +346,14 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn on_store_unreachable(&mut self, store: StoreId) {
-        for (group, replica) in &mut self.replicas {
-            replica.on_store_unreachable(store);
-            self.touched.insert(*group);
-        }
+        self.replicas
+            .touch_all(|replica| replica.on_store_unreachable(store));
     }
 
     fn on_shutdown(&mut self, run: &mut Run<'_, S::Reply>) {
         self.is_shut_down = true;
-        for replica in self.replicas.values_mut() {
+        self.replicas.touch_all(|replica| {
             replica.fail_all(Doubt::ShuttingDown, &Refusal::ShuttingDown, run);
-        }
+        });
     }
 }

@@ -51,6 +51,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, LogIndex};
 
 use super::Shard;
+use super::replicas::Handle;
 use crate::event::Birth;
 use crate::machine::StateMachine;
 use crate::outcome::{Outcome, Refusal};
@@ -67,8 +68,8 @@ impl<S: StateMachine> Shard<S> {
     /// Advances the split that the group's apply is blocked on, if any. Logs the children's birth
     /// records and, once all are durable, activates the children and unblocks the parent. Returns
     /// whether the parent may continue.
-    pub(super) fn prepare_split(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) -> bool {
-        let Some(parent) = self.replicas.get_mut(&group) else {
+    pub(super) fn prepare_split(&mut self, handle: Handle, run: &mut Run<'_, S::Reply>) -> bool {
+        let Some(parent) = self.replicas.at(handle) else {
             return false;
         };
         let Some((point, children)) = parent.split_prepared() else {
@@ -86,7 +87,7 @@ impl<S: StateMachine> Shard<S> {
         for state in &children {
             self.bring_up(point, state, beside_leader, run);
         }
-        if let Some(parent) = self.replicas.get_mut(&group) {
+        if let Some(parent) = self.replicas.at(handle) {
             parent.proceed_with_split();
         }
         true
@@ -100,7 +101,7 @@ impl<S: StateMachine> Shard<S> {
         run: &mut Run<'_, S::Reply>,
     ) -> bool {
         let group = state.region.id;
-        if let Some(child) = self.replicas.get(&group) {
+        if let Some(child) = self.replicas.get(group) {
             return !matches!(child.life(), Life::Creating(Origin::Split));
         }
         let Some(peer) = state.region.peer_on(self.config.store) else {
@@ -133,11 +134,11 @@ impl<S: StateMachine> Shard<S> {
         run: &mut Run<'_, S::Reply>,
     ) {
         let group = state.region.id;
-        match self.replicas.get_mut(&group) {
+        match self.replicas.get_mut(group) {
             Some(child) if child.life().awaits_split() && child.parent() == Some(point) => {
                 child.wake(beside_leader, run);
                 self.newly_awake.insert(group);
-                self.touched.insert(group);
+                self.touch(group);
             }
             Some(_) => {}
             None => {
@@ -152,9 +153,9 @@ impl<S: StateMachine> Shard<S> {
     /// and deferred tombstones may drop their data.
     pub(super) fn after_splits(&mut self, run: &mut Run<'_, S::Reply>) {
         for group in std::mem::take(&mut self.newly_awake) {
-            if let Some(child) = self.replicas.get_mut(&group) {
+            if let Some(child) = self.replicas.get_mut(group) {
                 child.begin_to_read();
-                self.touched.insert(group);
+                self.touch(group);
             }
         }
         // A tombstone proceeds once the parent has applied or skipped the split, or is gone or
@@ -192,7 +193,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn parent_at(&self, parent: SplitPoint) -> Option<&Replica<S>> {
-        let replica = self.replicas.get(&parent.group);
+        let replica = self.replicas.get(parent.group);
         replica.filter(|replica| replica.peer().id == parent.peer)
     }
 
@@ -208,9 +209,9 @@ impl<S: StateMachine> Shard<S> {
             let is_waiting = |child: &&mut Replica<S>| {
                 child.life().awaits_split() && child.parent().is_some_and(|it| it.group == parent)
             };
-            if let Some(child) = self.replicas.get_mut(&group).filter(is_waiting) {
+            if let Some(child) = self.replicas.get_mut(group).filter(is_waiting) {
                 child.fail_waiting(parent, run);
-                self.touched.insert(group);
+                self.touch(group);
             }
         }
     }
@@ -236,7 +237,7 @@ impl<S: StateMachine> Shard<S> {
                     continue;
                 }
                 open.push(*child);
-                let replica = self.replicas.get(child);
+                let replica = self.replicas.get(*child);
                 let replica = replica.filter(|replica| !replica.life().awaits_split());
                 if let Some(region) = replica.and_then(Replica::region) {
                     regions.push(Arc::clone(region));

@@ -161,7 +161,7 @@ fn asked(single: &mut Single, ticks: u32) -> Vec<Peer> {
             assert_eq!(message.body, PeerBody::Probe);
             asked.push(message.to);
         }
-        let more = effects.execute(Err).err();
+        let more = effects.execute(|effect| Err(format!("{effect:?}"))).err();
         assert!(more.is_none(), "it does more than ask: {more:?}");
     }
     asked

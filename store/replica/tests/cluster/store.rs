@@ -291,7 +291,7 @@ impl Store {
 
     fn execute(
         &mut self,
-        effects: Effects<Vec<u32>>,
+        mut effects: Effects<Vec<u32>>,
         now: u64,
         out: &mut Outbox,
         probe: &mut dyn FnMut(&Store, Duration),
@@ -304,12 +304,12 @@ impl Store {
         });
     }
 
-    fn execute_one(&mut self, effect: Effect<Vec<u32>>, now: u64, out: &mut Outbox) {
+    fn execute_one(&mut self, effect: Effect<'_, Vec<u32>>, now: u64, out: &mut Outbox) {
         match effect {
             Effect::VoidLease(group) => drop(self.leases.remove(&group)),
             Effect::Route(_) | Effect::CountDropped(_) | Effect::Observe(_) => {}
             Effect::Send(messages) => out.messages.extend(messages),
-            Effect::Write(batch) => self.lsm.write(&batch),
+            Effect::Write(batch) => self.lsm.write(batch),
             Effect::ReportDamage(group, peer, error) => {
                 panic!("store {}: {peer} of {group}: {error}", self.id)
             }

@@ -154,7 +154,7 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn execute(
         &mut self,
         context: &mut Context,
-        effects: Effects<S::Reply>,
+        mut effects: Effects<S::Reply>,
     ) -> Result<(), HostError> {
         let applied = self.applied_as_leader(&effects.observed);
         effects.execute(|effect| self.execute_one(context, effect))?;
@@ -165,7 +165,7 @@ impl<S: StateMachine> Host<S> {
     fn execute_one(
         &mut self,
         context: &mut Context,
-        effect: Effect<S::Reply>,
+        effect: Effect<'_, S::Reply>,
     ) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
@@ -177,9 +177,9 @@ impl<S: StateMachine> Host<S> {
             }
             // The simulator has only one shard per process.
             Effect::Route(_) | Effect::CountDropped(_) => {}
-            Effect::Send(messages) => self.send(context, &messages)?,
+            Effect::Send(messages) => self.send(context, messages.as_slice())?,
             Effect::Write(batch) => {
-                let written = self.engine(|running| running.engine.write(&batch).map(|_| ()))?;
+                let written = self.engine(|running| running.engine.write(batch).map(|_| ()))?;
                 assert!(written, "what was applied needs no space");
             }
             Effect::ReportDamage(group, peer, error) => {
