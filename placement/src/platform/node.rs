@@ -89,7 +89,7 @@ impl Platform for NodePlatform {
 
     fn lease(&self) -> Option<(Term, Duration)> {
         let lease = self.node.directory().group(GROUP)?.lease().load()?;
-        Some((lease.term, lease.valid_until))
+        Some((lease.term, lease.valid_until.get()))
     }
 
     fn changes(&self) -> watch::Receiver<()> {

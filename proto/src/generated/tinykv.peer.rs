@@ -53,6 +53,35 @@ pub struct Heartbeat {
     /// Requests an immediate heartbeat in reply, with `is_call` unset.
     #[prost(bool, tag = "3")]
     pub is_call: bool,
+    /// In a call, the support that the sender asks for. Set from cluster version 6.
+    #[prost(message, optional, tag = "4")]
+    pub request: ::core::option::Option<SupportRequest>,
+    /// In a reply, the support that the sender grants.
+    #[prost(message, optional, tag = "5")]
+    pub promise: ::core::option::Option<SupportPromise>,
+}
+/// Asks that the receiver's peers that are bound to the sender's leaders do not vote for some time.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SupportRequest {
+    /// The time on the sender's monotonic clock, in nanoseconds.
+    #[prost(uint64, tag = "1")]
+    pub sent_at_ns: u64,
+    /// The time from receipt for which the peers do not vote, in nanoseconds.
+    #[prost(uint64, tag = "2")]
+    pub hold_ns: u64,
+}
+/// A granted request for support.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SupportPromise {
+    /// The period of support whose peers make the promise; increases, also across restarts.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// The `boot` of the call.
+    #[prost(uint64, tag = "2")]
+    pub boot: u64,
+    /// The request of the call.
+    #[prost(message, optional, tag = "3")]
+    pub request: ::core::option::Option<SupportRequest>,
 }
 /// One element of a stream of Raft messages.
 #[derive(Clone, PartialEq, ::prost::Message)]

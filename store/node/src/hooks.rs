@@ -17,6 +17,12 @@ pub trait Hooks: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether all processes of the cluster can support each other's leaders
+    /// ([`tinykv_replica::ShardConfig::uses_support`]). It must not return `false` again.
+    fn uses_support(&self) -> bool {
+        false
+    }
+
     /// Called when a replica is found to be damaged and stops participating in its group.
     fn damaged(&self, _group: GroupId, _peer: PeerId) {}
 }

@@ -239,7 +239,12 @@ impl<S: StateMachine> Common<S> {
             .expect("a node runs in an established directory");
         let env = Arc::clone(parts.dir.env());
         let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
-        let shards = Arc::new(Shards::new(parts.options.shards, Arc::clone(&throttle)));
+        let directory = Arc::<Directory>::default();
+        let shards = Arc::new(Shards::new(
+            parts.options.shards,
+            Arc::clone(&throttle),
+            Arc::clone(&directory),
+        ));
         let metrics = NodeMetrics::default();
         let transport = Transport::new(
             (identity, parts.dir.record().starts()),
@@ -262,7 +267,7 @@ impl<S: StateMachine> Common<S> {
                 parts.options.log_queue_bytes_max / 4,
             )),
             throttle,
-            directory: Arc::default(),
+            directory,
             checksums: Arc::default(),
             shards,
             transport,

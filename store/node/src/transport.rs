@@ -35,6 +35,7 @@ use tinykv_env::Env;
 use tinykv_process::identity::{Identity, Starts};
 use tinykv_process::spawn::Tasks;
 use tinykv_replica::{LivenessConfig, PeerMessage, StoreId, StoreLiveness};
+use tinykv_replica::{SupportChange, SupportRenewal};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
@@ -111,6 +112,12 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn fresh(&self, store: StoreId);
     /// Reports that a store that was alive has gone silent or restarted.
     fn lost(&self, store: StoreId);
+
+    /// Extends the leases that rely on a store's support.
+    fn renew(&self, _renewal: SupportRenewal) {}
+
+    /// Reports a change of the support between this store and another.
+    fn support(&self, _store: StoreId, _change: SupportChange) {}
     /// Returns whether a shard has stopped processing its input.
     fn is_stuck(&self, _now: Duration) -> bool {
         false

@@ -35,6 +35,7 @@ impl Raft {
         ready.reads = mem::take(&mut self.outbox.reads);
         ready.failed_reads = mem::take(&mut self.outbox.failed_reads);
         ready.leadership = self.drain_leadership();
+        ready.withdraw = self.outbox.withdraw.take();
         self.drain_writes(ready);
         self.drain_messages(ready);
         self.log

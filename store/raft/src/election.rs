@@ -38,7 +38,19 @@ impl Raft {
         } else {
             Duration::ZERO
         };
-        let bound = by_restart.max(by_birth).max(by_echo).max(by_sleep);
+        // The end of a bond is unknown. This is the time after which asking again is worthwhile.
+        let by_bond = match self.bond.is_some()
+            && !planted(Mutant::BondIgnored)
+            && !planted(Mutant::PromiseBroken)
+        {
+            true => self.config.vote_hold / 2,
+            false => Duration::ZERO,
+        };
+        let bound = by_restart
+            .max(by_birth)
+            .max(by_echo)
+            .max(by_sleep)
+            .max(by_bond);
         (bound > Duration::ZERO).then_some(bound)
     }
 
@@ -92,6 +104,7 @@ impl Raft {
             self.wake_at = Some(self.now);
             return;
         }
+        self.leave_bond();
         let is_alone = self.configuration.is_only_voter(self.config.id);
         if let Some(bound) = self.bound_for(None, is_first) {
             // The same round bound the other peers. Add jitter so that one candidate starts alone.
@@ -203,7 +216,7 @@ impl Raft {
     /// Returns the maximum campaign jitter: enough for an election among healthy peers, but short
     /// compared with a vote hold.
     fn spread_max(&self) -> Duration {
-        self.config.vote_hold / 5
+        self.round_hold / 5
     }
 
     fn spread(&mut self) -> Duration {
@@ -214,8 +227,14 @@ impl Raft {
     /// Returns the reason to refuse the vote, if any. For a real vote that no vote hold forbids,
     /// also advances to the candidate's term.
     fn judge(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
+        self.release_bond(request.token);
+        self.doubt_bond(from);
         if let Some(bound) = self.bound_for(request.token, request.first) {
             return Some(Refusal::Promised(bound));
+        }
+        // A supported leader takes no vote hold of its own, because it sends few rounds.
+        if request.token.is_none() && self.supporters().is_some() {
+            return Some(Refusal::Promised(self.round_hold));
         }
         let is_behind = request.last < self.log.last() && !planted(Mutant::VoteForShorterLog);
         match request.kind {
@@ -360,6 +379,7 @@ impl Raft {
         }
         self.leader = Some(leader);
         self.hibernating = false;
+        self.on_leader_heard();
         self.elapsed = 0;
         self.wake_at = None;
     }
@@ -392,6 +412,7 @@ impl Raft {
         if self.has_unapplied_membership() {
             return;
         }
+        self.release_bond(self.pending_timeout_now);
         if let Some(token) = self.pending_timeout_now.take()
             && self.may_campaign()
             && self.is_willing()

@@ -5,6 +5,7 @@ use tinykv_mutants::{Mutant, planted};
 use crate::error::StepError;
 use crate::message::{Append, AppendOutcome, AppendReply, MessageBody, Seq};
 use crate::raft::{Raft, RoleState, Wait, is_membership};
+use crate::support::SupportEpoch;
 use crate::types::{Entry, EntryId, LogIndex, Payload, PeerId, SnapshotMetadata, Term};
 
 /// Maximum log index accepted from the network, far below overflow.
@@ -16,6 +17,7 @@ impl Raft {
         from: PeerId,
         term: Term,
         append: Append,
+        support: Option<SupportEpoch>,
     ) -> Result<(), StepError> {
         check_shape(&append, term)?;
         if term < self.term {
@@ -26,6 +28,9 @@ impl Raft {
         self.check_committed(from, &append)?;
         self.follow(from, term);
         let seq = self.hold_votes(append.round);
+        if let Some(epoch) = support.filter(|_| seq > Seq(0)) {
+            self.bind(from, epoch);
+        }
         let (outcome, wait) = if self.installing.is_some() {
             (AppendOutcome::Busy, Wait::No)
         } else if self.configuration.voters.is_empty() {
@@ -165,7 +170,7 @@ impl Raft {
 
     /// Replies to the leader. Consecutive acknowledgements in one drain are merged into one.
     fn reply(&mut self, to: PeerId, seq: Seq, outcome: AppendOutcome, wait: Wait) {
-        let term = self.term;
+        let (term, support) = (self.term, self.bound_epoch());
         if let AppendOutcome::Accepted { matched: upto, .. } = outcome
             && wait == Wait::Persist
             && let Some((last, Wait::Persist)) = self.outbox.messages.last_mut()
@@ -173,14 +178,20 @@ impl Raft {
             && let MessageBody::AppendReply(earlier) = &mut last.body
             && let AppendOutcome::Accepted { matched, durable } = &mut earlier.outcome
         {
-            earlier.seq = earlier.seq.max(seq);
+            if seq >= earlier.seq {
+                (earlier.seq, earlier.support) = (seq, support);
+            }
             *matched = upto.max(*matched);
             *durable = upto.max(*durable);
             return;
         }
         self.send(
             to,
-            MessageBody::AppendReply(AppendReply { seq, outcome }),
+            MessageBody::AppendReply(AppendReply {
+                seq,
+                outcome,
+                support,
+            }),
             wait,
         );
     }

@@ -60,7 +60,7 @@ pub(crate) struct Leadership {
     pub(crate) confirmed: Round,
     /// Rounds up to this one grant no lease, because a transfer released the voters from their
     /// holds.
-    lease_floor: Seq,
+    pub(crate) lease_floor: Seq,
     /// Reads waiting for confirmation, in order of arrival.
     reads: VecDeque<PendingRead>,
 }
@@ -257,6 +257,11 @@ impl Leadership {
     pub(crate) fn abandon_transfer(&mut self) {
         if self.transfer.take().is_some() {
             self.lease_floor = self.seq;
+            if !planted(Mutant::BondKeptAfterTransfer) {
+                self.progress
+                    .values_mut()
+                    .for_each(|peer| peer.support = None);
+            }
         }
     }
 }

@@ -28,6 +28,9 @@
 //! lease, counted from the send time and shortened by the drift of both clocks. Vote holds are not
 //! persisted, so a restarted peer observes the longest possible one.
 //!
+//! Rounds need not be frequent. A follower can instead bind itself to its store's promises to the
+//! leader's store, which cover all their groups. `support.rs` states that invariant.
+//!
 //! # Invariants (ids as in the project's contract)
 //!
 //! * R1 one leader per term; R2 log matching; R3 leader completeness; R7 only entries of the
@@ -85,6 +88,7 @@ mod leadership;
 mod membership;
 mod replication;
 mod sending;
+mod support;
 
 mod log;
 mod persistence;
@@ -103,6 +107,7 @@ pub use ready::{
     Fetch, FetchPurpose, LeadershipChange, ReadId, ReadReady, Ready, ReadyNumber, SnapshotRequest,
 };
 pub use status::{Lease, PeerState, PeerStatus, Role, Status};
+pub use support::SupportEpoch;
 pub use types::{
     Configuration, Entry, EntryId, GroupId, HardState, LogIndex, MembershipChange, MembershipStep,
     Payload, PeerId, SnapshotMetadata, Term, TermStart,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::support::SupportEpoch;
 use crate::types::{Entry, EntryId, LogIndex, PeerId, SnapshotMetadata, Term};
 
 /// One message between two peers of a group.
@@ -144,6 +145,8 @@ pub struct AppendReply {
     pub seq: Seq,
     /// The result of the append.
     pub outcome: AppendOutcome,
+    /// The epoch to which the sender is bound, if its store supports the leader's.
+    pub support: Option<SupportEpoch>,
 }
 
 /// The result of an append.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::message::Seq;
 use crate::status::{PeerState, PeerStatus};
+use crate::support::SupportEpoch;
 use crate::types::{Entry, LogIndex};
 
 /// The replication progress of one peer.
@@ -17,6 +18,10 @@ pub(crate) struct Progress {
     pub(crate) next: LogIndex,
     /// The last round that the peer echoed.
     pub(crate) echoed: Seq,
+    /// The last round that was sent to the peer.
+    pub(crate) round_sent: Seq,
+    /// The epoch to which the peer is bound, while its store is known to renew it.
+    pub(crate) support: Option<SupportEpoch>,
     /// The commit index sent to the peer, capped at the last entry sent to it.
     pub(crate) commit_sent: LogIndex,
     /// In `Probe`, whether an append is in flight. The next one waits for a reply or a heartbeat.
@@ -43,6 +48,8 @@ impl Progress {
             matched: LogIndex(0),
             next,
             echoed: Seq(0),
+            round_sent: Seq(0),
+            support: None,
             commit_sent: LogIndex(0),
             probing: false,
             active: true,
@@ -129,6 +136,13 @@ impl Progress {
     /// may be sent.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    /// Returns whether the peer is bound and has answered every round.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.support.is_some()
+            && self.state == PeerState::Replicate
+            && self.echoed >= self.round_sent
     }
 
     /// Records that entries up to `last` were sent.

@@ -15,6 +15,7 @@ use crate::message::{Message, MessageBody, TransferToken};
 use crate::persistence::Persistence;
 use crate::prng::Prng;
 use crate::ready::{Fetch, LeadershipChange, ReadId, ReadReady, SnapshotRequest};
+use crate::support::{Bond, SupportEpoch};
 use crate::types::{
     Configuration, Entry, EntryId, HardState, LogIndex, Payload, PeerId, SnapshotMetadata, Term,
 };
@@ -45,6 +46,12 @@ pub struct Raft {
     pub(crate) wake_at: Option<Duration>,
     /// The vote hold from echoed rounds. It is never shortened and survives term and role changes.
     pub(crate) vote_hold: VoteHold,
+    /// The vote hold that this peer asks for as leader. It never increases.
+    pub(crate) round_hold: Duration,
+    /// Whether this peer, as leader, relies on the support of its followers' stores.
+    pub(crate) uses_support: bool,
+    /// The promise that this peer's store renews for it. It survives term and role changes.
+    pub(crate) bond: Option<Bond>,
     /// The end of the hold that covers any vote holds given before a restart.
     pub(crate) restart_until: Duration,
     /// The end of the hold after a split. Until then, this peer votes only for the candidate on the
@@ -101,6 +108,7 @@ pub(crate) struct Outbox {
     pub(crate) reads: Vec<ReadReady>,
     pub(crate) failed_reads: Vec<ReadId>,
     pub(crate) install: Option<SnapshotMetadata>,
+    pub(crate) withdraw: Option<SupportEpoch>,
     /// Whether committed entries are being read from disk.
     pub(crate) is_fetching: bool,
     /// Committed entries read from disk.
@@ -155,6 +163,9 @@ impl Raft {
             timeout: 0,
             wake_at: (is_alone || is_bold).then_some(restart_until.max(child_hold_until)),
             vote_hold: VoteHold::default(),
+            round_hold: config.vote_hold,
+            uses_support: false,
+            bond: None,
             restart_until,
             child_hold_until,
             memberships,
@@ -197,6 +208,17 @@ impl Raft {
     /// Processes a message from another peer. On error, the state is unchanged. `now` must have
     /// been read after the message arrived, because any resulting vote hold starts then.
     pub fn step(&mut self, message: Message, now: Duration) -> Result<(), StepError> {
+        self.step_supported(message, None, now)
+    }
+
+    /// Like [`Raft::step`], with the current epoch between the two stores. For an append, that is this
+    /// store's support for the sender's. For a reply, it is the sender's support for this store.
+    pub fn step_supported(
+        &mut self,
+        message: Message,
+        support: Option<SupportEpoch>,
+        now: Duration,
+    ) -> Result<(), StepError> {
         self.observe(now);
         let Message {
             from,
@@ -221,8 +243,8 @@ impl Raft {
         match body {
             MessageBody::VoteRequest(request) => self.on_vote_request(from, term, &request),
             MessageBody::VoteReply(reply) => self.on_vote_reply(from, term, &reply),
-            MessageBody::Append(append) => self.on_append(from, term, append),
-            MessageBody::AppendReply(reply) => self.on_append_reply(from, term, &reply),
+            MessageBody::Append(append) => self.on_append(from, term, append, support),
+            MessageBody::AppendReply(reply) => self.on_append_reply(from, term, &reply, support),
             MessageBody::Snapshot(snapshot) => self.on_snapshot(from, term, snapshot.metadata),
             MessageBody::TimeoutNow(timeout) => self.on_timeout_now(from, term, timeout),
         }

@@ -2,6 +2,7 @@
 
 use crate::message::Message;
 use crate::status::Role;
+use crate::support::SupportEpoch;
 use crate::types::{Entry, EntryId, HardState, LogIndex, PeerId, SnapshotMetadata, Term};
 
 /// The sequence number of a [`Ready`], counted from 1 since the group started.
@@ -51,6 +52,9 @@ pub struct Ready {
     pub failed_reads: Vec<ReadId>,
     /// Set when role, leader or term changed, and in the first Ready.
     pub leadership: Option<LeadershipChange>,
+    /// An epoch that this store should withdraw, so that this peer can vote. Answer with
+    /// [`Raft::on_support_withdrawn`](crate::Raft::on_support_withdrawn).
+    pub withdraw: Option<SupportEpoch>,
 }
 
 impl Ready {
@@ -65,6 +69,7 @@ impl Ready {
             && self.reads.is_empty()
             && self.failed_reads.is_empty()
             && self.leadership.is_none()
+            && self.withdraw.is_none()
     }
 }
 

@@ -9,6 +9,7 @@ use crate::message::{AppendOutcome, AppendReply, Message, MessageBody, Snapshot,
 use crate::raft::{Raft, RoleState};
 use crate::ready::{Fetch, FetchPurpose, SnapshotRequest};
 use crate::status::PeerState;
+use crate::support::SupportEpoch;
 use crate::types::{Entry, EntryId, LogIndex, PeerId, SnapshotMetadata, Term};
 
 impl Raft {
@@ -17,11 +18,13 @@ impl Raft {
         from: PeerId,
         term: Term,
         reply: &AppendReply,
+        support: Option<SupportEpoch>,
     ) -> Result<(), StepError> {
         let last = self.log.last().index;
         let RoleState::Leader(lead) = &mut self.role_state else {
             return Ok(());
         };
+        let lease_floor = lead.lease_floor;
         let Some(progress) = lead.progress.get_mut(&from) else {
             return Ok(());
         };
@@ -46,6 +49,9 @@ impl Raft {
             });
         }
         progress.active = true;
+        if reply.seq >= progress.echoed && reply.seq > lease_floor {
+            progress.support = reply.support.filter(|epoch| Some(*epoch) == support);
+        }
         progress.echoed = progress.echoed.max(reply.seq);
         match reply.outcome {
             AppendOutcome::Accepted { matched, durable } => {
@@ -125,7 +131,7 @@ impl Raft {
                 seq: lead.confirmed.seq,
             };
             self.vote_hold.to = self.vote_hold.to.max(Some(to));
-            self.vote_hold.until = self.vote_hold.until.max(sent_at + self.config.vote_hold);
+            self.vote_hold.until = self.vote_hold.until.max(sent_at + self.round_hold);
         }
     }
 
@@ -187,7 +193,8 @@ impl Raft {
         self.offer_leadership();
         if let RoleState::Leader(lead) = &mut self.role_state {
             for progress in lead.progress.values_mut() {
-                progress.active = false;
+                // A settled peer owes no reply, and may not be sent a round for a while.
+                progress.active = progress.is_settled();
             }
         }
     }

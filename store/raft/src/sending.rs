@@ -27,7 +27,7 @@ impl Raft {
         lead.progress = peers;
         if is_alone {
             // A single voter confirms its own round without sending any message.
-            lead.current_round(self.now, self.config.vote_hold);
+            lead.current_round(self.now, self.round_hold);
         }
         self.advance_confirmed();
         self.release_promises();
@@ -112,7 +112,8 @@ impl Raft {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
         };
-        let round = lead.current_round(self.now, self.config.vote_hold);
+        let round = lead.current_round(self.now, self.round_hold);
+        progress.round_sent = round.seq;
         let is_blind = progress.state == PeerState::Snapshot;
         // Compacted entries cannot be probed, so probe at the truncation point instead.
         let index = progress.next.previous().max(self.log.truncated().index);

@@ -1,5 +1,7 @@
 //! Read-only accessors for a group's state.
 
+use std::time::Duration;
+
 use tinykv_mutants::{Mutant, planted};
 
 use crate::raft::{Raft, RoleState};
@@ -25,7 +27,7 @@ impl Raft {
             true => 0,
             false => self.config.drift_percent,
         };
-        let length = self.config.vote_hold * (100 - drift) / (100 + drift);
+        let length = self.round_hold * (100 - drift) / (100 + drift);
         Some(Lease {
             term: self.term,
             valid_until: lead.lease_since()? + length,
@@ -58,11 +60,7 @@ impl Raft {
             seq: lead.map_or_else(Default::default, |lead| lead.seq),
             confirmed: lead.map_or_else(Default::default, |lead| lead.confirmed.seq),
             lease: self.lease(),
-            vote_hold_until: self
-                .vote_hold
-                .until
-                .max(self.restart_until)
-                .max(self.child_hold_until),
+            vote_hold_until: self.vote_hold_until(),
         }
     }
 
@@ -72,6 +70,14 @@ impl Raft {
             RoleState::Leader(lead) => Some(lead.progress.get(&peer)?.status()),
             _ => None,
         }
+    }
+
+    /// Returns the time at which this peer's vote holds end. A bond may last longer.
+    pub fn vote_hold_until(&self) -> Duration {
+        self.vote_hold
+            .until
+            .max(self.restart_until)
+            .max(self.child_hold_until)
     }
 
     /// Returns this peer's id.

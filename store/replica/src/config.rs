@@ -24,6 +24,12 @@ pub struct ShardConfig {
     /// The time for which a voter supports no other candidate after replying to its leader. Default
     /// 500 ms.
     pub vote_hold: Duration,
+    /// The vote hold that leaders ask for when they use support, which then covers the time between
+    /// their rounds. It bounds the time of a fail-over under load. Default 200 ms.
+    pub vote_hold_supported: Duration,
+    /// Whether leaders rely on the support of other stores, which all must be able to give. It can be
+    /// turned on later, but not off. Default false.
+    pub uses_support: bool,
     /// Maximum bytes of entries in one append. Default 256 KiB.
     pub append_bytes_max: usize,
     /// Maximum bytes of appends in flight to one follower. Default 4 MiB.
@@ -92,6 +98,8 @@ impl ShardConfig {
             election_ticks_min: 10,
             election_ticks_max: 20,
             vote_hold: Duration::from_millis(500),
+            vote_hold_supported: Duration::from_millis(200),
+            uses_support: false,
             append_bytes_max: 256 << 10,
             in_flight_bytes_max: 4 << 20,
             in_flight_messages_max: 128,

@@ -6,7 +6,7 @@ use std::vec::Drain;
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_raft::{GroupId, PeerId};
+use tinykv_raft::{GroupId, PeerId, SupportEpoch};
 use tinykv_wal::Batch;
 
 use crate::effects::{
@@ -65,6 +65,10 @@ pub enum Effect<'a, R> {
     Post(LocalMessage),
     /// Replace the set of watched stores.
     Watch(Vec<StoreId>),
+    /// Replace the set of stores whose support this shard wants.
+    WantSupport(Vec<StoreId>),
+    /// End an epoch of this store's support.
+    Withdraw(SupportEpoch),
 }
 
 impl<R> Effects<R> {
@@ -126,6 +130,8 @@ impl<R> Effects<R> {
             shell(Effect::Flush)?;
         }
         each(self.local.drain(..), Effect::Post, shell)?;
+        each(self.withdrawals.drain(..), Effect::Withdraw, shell)?;
+        each(self.wanted_support.take(), Effect::WantSupport, shell)?;
         each(self.watched_stores.take(), Effect::Watch, shell)
     }
 

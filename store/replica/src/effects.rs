@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_raft::{EntryId, Fetch, GroupId, PeerId, SnapshotMetadata, StepError, Term};
+use tinykv_raft::{
+    EntryId, Fetch, GroupId, PeerId, SnapshotMetadata, StepError, SupportEpoch, Term,
+};
 use tinykv_wal::Batch;
 
 use crate::event::{LocalMessage, PeerMessage};
@@ -73,6 +75,10 @@ pub struct Effects<R> {
     /// The new set of stores that this shard watches ([`crate::StoreLiveness`]), if it changed.
     /// These stores share hibernating or nearly hibernating groups with the shard.
     pub watched_stores: Option<Vec<StoreId>>,
+    /// The new set of stores whose support this shard's leaders want, if it changed.
+    pub wanted_support: Option<Vec<StoreId>>,
+    /// Epochs of this store's support that must end, so that bound peers can vote.
+    pub withdrawals: Vec<SupportEpoch>,
 }
 
 /// A message that was not processed.
@@ -146,9 +152,9 @@ pub struct SnapshotHandle(pub u64);
 /// Permission to serve reads without contacting other peers.
 ///
 /// The reader loads the cell, takes an LSM snapshot, **then** reads the clock, **then** loads the
-/// cell again. The read is valid if term and epoch are unchanged, the clock is before
-/// `valid_until`, and the key is in the region's range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// cell again. The read is valid if term and epoch are unchanged, the key is in the region's range,
+/// and the clock is before `valid_until` or before the promises of enough `supporters` expire.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseCell {
     /// The group.
     pub group: GroupId,
@@ -159,6 +165,17 @@ pub struct LeaseCell {
     /// The expiry time on this process's monotonic clock, already shortened by the drift of both
     /// sides.
     pub valid_until: Duration,
+    /// The stores whose promises extend the lease, if there are enough.
+    pub supporters: Option<Arc<Supporters>>,
+}
+
+/// The stores of a leader's bound voters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Supporters {
+    /// The number of stores that form a quorum with the leader.
+    pub needed: usize,
+    /// Each store, with the epoch to which its peer is bound. Promises of other epochs do not count.
+    pub stores: Vec<(StoreId, SupportEpoch)>,
 }
 
 /// A change to one region on this shard.

@@ -11,12 +11,12 @@ use tinykv_raft::{
 use crate::command::{AdminCommand, Command, PeerChange};
 use crate::effects::{EntryFetch, PersistToken, SnapshotHandle};
 use crate::machine::ReadError;
-use crate::merge::MergeStatus;
-use crate::merge::MergeTarget;
+use crate::merge::{MergeStatus, MergeTarget};
 use crate::outcome::WaiterId;
 use crate::record::TombstoneRecord;
 use crate::region::{Peer, Region, RegionEpoch, RegionState, RoutingRange, StoreId};
 use crate::split::SplitIds;
+use crate::store_support::SupportChange;
 
 /// One input to a shard. The shell collects events and passes them to [`crate::Shard::run_once`],
 /// which processes all of them.
@@ -121,6 +121,8 @@ pub enum Event {
     /// A previously fresh store is unresponsive or has restarted. Groups shared with it wake, and
     /// the groups that it led hold staggered elections.
     StoreLost(StoreId),
+    /// The support between this store and another has changed ([`crate::StoreLiveness`]).
+    Support(StoreId, SupportChange),
     /// Sets this store's priority for leadership
     /// ([`ShardConfig::leader_priority`](crate::ShardConfig)). A low-priority store transfers its
     /// leaderships one by one, declines new ones, and leads a group only if no other store does.

@@ -92,13 +92,19 @@
 //! (`shard/unidentified.rs`). A peer that the damage may have erased completely is not created
 //! again (`shard/creation.rs`).
 //!
+//! # Time
+//!
+//! A timer wheel ticks each replica at its own pace (`shard/timers.rs`). A replica with work in
+//! progress gets every tick. Once the stores support each other ([`Shard::set_uses_support`]), a
+//! settled one gets every twentieth, and the stores' heartbeats renew its lease and detect failures
+//! (`store_support.rs`). A hibernating one gets none.
+//!
 //! # Hibernation
 //!
 //! An idle group hibernates: it gets no ticks, sends no messages, and its lease expires
 //! ([`ShardConfig::hibernate_after_ticks`]). The leader first asks all peers. Once all are caught
 //! up and have agreed, it instructs them to hibernate and does so itself ([`HibernationMessage`]).
-//! The shard ticks only groups that are awake. Hibernation affects cost, never safety: a peer's
-//! vote holds still apply while it hibernates.
+//! Hibernation affects cost, never safety: a peer's vote holds still apply while it hibernates.
 //!
 //! * Any request, entry or heartbeat wakes a peer. A hibernating voter that receives a vote request
 //!   refuses it once, wakes, and wakes the leader ([`HibernationMessage::Wake`]). The leader sends
@@ -160,12 +166,14 @@ mod presence;
 mod record;
 mod stall;
 mod store_liveness;
+mod store_support;
 
 mod apply;
 mod range_owners;
 mod replica;
 mod run;
 mod shard;
+mod supports;
 mod tombstone;
 
 // Not behind a feature, because enabling it for tests would recompile every dependent crate.
@@ -177,7 +185,8 @@ pub use config::ShardConfig;
 pub use effect::Effect;
 pub use effects::{
     Check, Destroy, DropReason, Dropped, Effects, EntryFetch, LeaseCell, LogWrite, Observed,
-    PersistToken, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
+    PersistToken, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, Supporters,
+    ValueFetch,
 };
 pub use event::{
     AdminAction, AdminRequest, Birth, Event, HibernationMessage, InstallError, LocalBody,
@@ -206,3 +215,4 @@ pub use shard::{
 };
 pub use split::SplitIds;
 pub use store_liveness::{Heartbeat, LivenessChanges, LivenessConfig, StoreLiveness};
+pub use store_support::{SupportChange, SupportPromise, SupportRenewal, SupportRequest};

@@ -16,6 +16,7 @@ mod requests;
 mod snapshot;
 mod splitting;
 mod status;
+mod support;
 mod transfer;
 mod write_times;
 
@@ -40,6 +41,7 @@ pub use self::continuing::continue_without;
 pub(crate) use self::life::{Life, Origin};
 pub(crate) use self::lifecycle::stored_state;
 pub use self::status::GroupStatus;
+pub(crate) use self::support::{Pace, Timer};
 
 use self::hibernation::IdleState;
 use self::log::LogExtent;
@@ -108,8 +110,11 @@ pub struct Replica<S: StateMachine> {
     /// On a leader, the time of the last message from each peer.
     heard: BTreeMap<PeerId, Duration>,
     rest: IdleState,
+    pub(crate) timer: Timer,
     /// The time to campaign, set when the leader's store is dead.
     campaign_at: Option<Duration>,
+    /// The time that this peer waits after its vote hold, so that the peers campaign in turns.
+    campaign_delay: Duration,
     /// Ticks since a leader was last known.
     leaderless_ticks: u32,
     /// The split that created this peer, if any.

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tinykv_lsm::WriteBatch;
-use tinykv_raft::Ready;
-use tinykv_raft::{EntryId, GroupId, PeerId, ReadyNumber};
+use tinykv_raft::{EntryId, GroupId, PeerId, Ready, ReadyNumber};
 use tinykv_wal::{Batch, Record};
 
 use crate::config::ShardConfig;
 use crate::effects::{DropReason, Dropped, Effects, RegionChange};
-use crate::machine::Reader;
-use crate::machine::Write;
+use crate::machine::{Reader, Write};
 use crate::outcome::{Outcome, Refusal, WaiterId};
 use crate::region::StoreId;
 use crate::stall::StallDetector;
+use crate::supports::Supports;
 
 /// One run of the shard: the time, the LSM reader and the effects collected so far.
 pub(crate) struct Run<'a, R> {
@@ -27,6 +26,8 @@ pub(crate) struct Run<'a, R> {
     pub(crate) fresh: BTreeSet<StoreId>,
     /// The stall detector, which the shard also moves into the run and takes back.
     pub(crate) stall: StallDetector,
+    /// The support between this store and others, which is moved in the same way.
+    pub(crate) supports: Supports,
     /// The peers to notify when this run's records are durable.
     pub(crate) awaiting: Vec<Awaiting>,
     /// A buffer for the work of one Raft core at a time.
@@ -66,6 +67,7 @@ impl<'a, R> Run<'a, R> {
             effects: Effects::default(),
             fresh: BTreeSet::new(),
             stall: StallDetector::default(),
+            supports: Supports::default(),
             awaiting: Vec::new(),
             ready: Ready::default(),
             writes: Vec::new(),
@@ -125,6 +127,8 @@ impl<R> Default for Effects<R> {
             flush: false,
             local: Vec::new(),
             watched_stores: None,
+            wanted_support: None,
+            withdrawals: Vec::new(),
         }
     }
 }

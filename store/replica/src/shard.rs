@@ -9,6 +9,7 @@ mod recovery;
 mod replicas;
 mod routing;
 mod splitting;
+mod timers;
 mod unidentified;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -31,10 +32,13 @@ use crate::replica::Life;
 use crate::replica::{GroupStatus, Replica};
 use crate::run::{Awaiting, Run};
 use crate::stall::StallDetector;
+use crate::store_support::HOLD_MAX;
+use crate::supports::Supports;
 use crate::tombstone::{Stage, Tombstone};
 
 use self::hibernation::Sleepers;
 use self::replicas::{Handle, Replicas};
+use self::timers::TimerWheel;
 
 pub use self::placing::recover_beside;
 pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
@@ -62,6 +66,10 @@ pub struct Shard<S: StateMachine> {
     /// Tombstones whose parents have yet to apply the split.
     tombstones_awaiting_split: BTreeSet<GroupId>,
     sleepers: Sleepers,
+    timers: TimerWheel,
+    supports: Supports,
+    /// Whether some peer can make progress once the runs in `unpersisted` are durable.
+    awaits_log: bool,
     /// The stores known to be alive ([`Event::StoreFresh`]).
     fresh: BTreeSet<StoreId>,
     /// The priority set by the shell. `config` holds the effective one.
@@ -127,6 +135,9 @@ impl<S: StateMachine> Shard<S> {
             newly_awake: BTreeSet::new(),
             tombstones_awaiting_split: BTreeSet::new(),
             sleepers: Sleepers::default(),
+            timers: TimerWheel::default(),
+            supports: Supports::default(),
+            awaits_log: false,
             fresh: BTreeSet::new(),
             range_owners: Arc::default(),
             new_peers_from: None,
@@ -138,6 +149,33 @@ impl<S: StateMachine> Shard<S> {
     /// Sets [`ShardConfig::observe_writes`] for the next runs.
     pub fn set_observe_writes(&mut self, is_on: bool) {
         self.config.observe_writes = is_on;
+    }
+
+    /// Turns on [`ShardConfig::uses_support`].
+    ///
+    /// # Panics
+    /// If the hold after a restart would not cover this store's promises.
+    pub fn set_uses_support(&mut self) {
+        assert!(
+            self.config.vote_hold >= HOLD_MAX,
+            "a vote hold of {:?} is too short",
+            self.config.vote_hold
+        );
+        self.config.uses_support = true;
+    }
+
+    /// Returns whether the next [`Event::Persisted`] needs a run of its own. Otherwise it can wait for
+    /// the next other event, which saves a follower one wakeup for each append.
+    pub fn awaits_log(&self) -> bool {
+        self.awaits_log || self.stall.stalled_since().is_some()
+    }
+
+    /// Returns whether all groups hibernate and no timer is running, so that ticks may be rare.
+    pub fn is_idle(&self) -> bool {
+        self.timers.is_empty()
+            && self.unpersisted.is_empty()
+            && self.stall.stalled_since().is_none()
+            && !self.supports.is_any_wanted()
     }
 
     /// Processes all events in `inbox` and returns the effects to execute. `now` is the monotonic
@@ -161,6 +199,7 @@ impl<S: StateMachine> Shard<S> {
         self.buffers.swap(&mut run);
         run.fresh = std::mem::take(&mut self.fresh);
         run.stall = std::mem::take(&mut self.stall);
+        run.supports = std::mem::take(&mut self.supports);
         if is_priority_new {
             self.spread_priority(&run);
         }
@@ -262,15 +301,14 @@ impl<S: StateMachine> Shard<S> {
             finished.push(handle);
         }
         for handle in finished.drain(..) {
-            if let Some(replica) = self.replicas.at(handle) {
-                replica.end_run();
-            }
-            self.note_sleep(handle.group);
+            self.end_run(handle);
         }
         self.buffers.finished = finished;
         run.effects.watched_stores = self.sleepers.take_news();
         self.fresh = std::mem::take(&mut run.fresh);
         self.stall = std::mem::take(&mut run.stall);
+        run.effects.wanted_support = run.supports.take_news();
+        self.supports = std::mem::take(&mut run.supports);
         self.complete_regions(&mut run);
         self.hold_regions(&run);
         let must_persist = !run.effects.wal.is_empty()
@@ -288,8 +326,32 @@ impl<S: StateMachine> Shard<S> {
             self.awaiting
                 .extend(run.awaiting.drain(..).map(|it| (token, it)));
         }
+        self.awaits_log &= !self.unpersisted.is_empty();
         self.buffers.swap(&mut run);
         run.effects
+    }
+
+    /// Schedules a finished replica, unless the run has destroyed it.
+    fn end_run(&mut self, handle: Handle) {
+        let Some(replica) = self.replicas.at(handle) else {
+            self.awaits_log = true;
+            return;
+        };
+        replica.end_run();
+        self.awaits_log = self.awaits_log || !replica.ignores_log();
+        let limit = self.config.hibernate_after_ticks;
+        let pace = replica.pace(limit);
+        self.sleepers
+            .set_pace(handle.group, replica.timer.pace, pace);
+        self.timers.schedule(handle.group, &mut replica.timer, pace);
+        self.sleepers
+            .watch(handle.group, replica.stores_watched(limit));
+    }
+
+    /// Removes a replica from the slab and from the hibernation index.
+    fn remove(&mut self, group: GroupId) -> Option<Replica<S>> {
+        self.sleepers.forget(group);
+        self.replicas.remove(group)
     }
 
     fn finish_group(&mut self, handle: Handle, run: &mut Run<'_, S::Reply>) {
@@ -340,7 +402,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn destroy(&mut self, group: GroupId, run: &mut Run<'_, S::Reply>) {
-        if let Some(replica) = self.replicas.remove(group) {
+        if let Some(replica) = self.remove(group) {
             let record = replica.destroy(run);
             if record.leftover.is_none() {
                 self.range_owners.release(group);

@@ -6,20 +6,26 @@
 //! share a group that hibernates or is about to. Each process has one `StoreLiveness`. It does no
 //! I/O, and the shell drives it:
 //!
-//! 1. Call [`StoreLiveness::need`] with each run's [`crate::Effects::watched_stores`].
+//! 1. Call [`StoreLiveness::need`], [`StoreLiveness::want_support`] and [`StoreLiveness::withdraw`]
+//!    for the corresponding [effects](crate::Effect).
 //! 2. Call [`StoreLiveness::on_heartbeat`] with each incoming [`Heartbeat`].
 //! 3. Call [`StoreLiveness::poll`] after each of these and at every tick. It returns the heartbeats
-//!    to send and the events to post to all shards ([`crate::Event::StoreFresh`],
-//!    [`crate::Event::StoreLost`]).
+//!    to send, the leases to extend and the events to post to all shards.
 //!
 //! A store is lost when it is silent for too long or has restarted. A group hibernates only while
 //! the stores it depends on are fresh, so a lost store wakes exactly those groups. No safety
-//! property depends on this module.
+//! property depends on that. The same heartbeats carry the promises of `store_support`, on which
+//! leases do depend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tinykv_raft::SupportEpoch;
+
 use crate::region::StoreId;
+use crate::store_support::{
+    StoreSupport, SupportChange, SupportPromise, SupportRenewal, SupportRequest,
+};
 
 /// Heartbeat intervals and timeouts between stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +57,10 @@ pub struct Heartbeat {
     pub seq: u64,
     /// Whether this is a request, which the receiver answers immediately.
     pub is_call: bool,
+    /// In a request, the support that the sender asks for.
+    pub request: Option<SupportRequest>,
+    /// In a reply, the support that the sender grants.
+    pub promise: Option<SupportPromise>,
 }
 
 /// The work that a poll produces for the shell.
@@ -62,6 +72,10 @@ pub struct LivenessChanges {
     pub lost: Vec<StoreId>,
     /// Stores to report to all shards afterwards, as [`crate::Event::StoreFresh`].
     pub fresh: Vec<StoreId>,
+    /// Promises to publish to readers, before any of the `support` changes is posted.
+    pub renewals: Vec<SupportRenewal>,
+    /// Changes to report to all shards in this order, as [`crate::Event::Support`].
+    pub support: Vec<(StoreId, SupportChange)>,
 }
 
 /// The liveness state of all watched stores. The module documentation describes how to drive it.
@@ -75,6 +89,7 @@ pub struct StoreLiveness {
     stores: BTreeMap<StoreId, OtherStore>,
     polled_at: Option<Duration>,
     news: LivenessChanges,
+    support: StoreSupport,
 }
 
 /// A store that at least one shard watches.
@@ -101,6 +116,7 @@ impl StoreLiveness {
             stores: BTreeMap::new(),
             polled_at: None,
             news: LivenessChanges::default(),
+            support: StoreSupport::new(boot),
         }
     }
 
@@ -127,11 +143,35 @@ impl StoreLiveness {
         }
     }
 
+    /// Replaces the set of stores whose support `shard` wants.
+    pub fn want_support(&mut self, shard: usize, stores: Vec<StoreId>) {
+        self.support.want(shard, stores);
+    }
+
+    /// Ends an epoch of this store's support.
+    pub fn withdraw(&mut self, epoch: SupportEpoch, now: Duration) {
+        self.support.withdraw(epoch, now);
+    }
+
+    /// Returns whether no support is wanted or given. Polling every 200 ms is then enough.
+    pub fn is_idle(&self) -> bool {
+        self.support.is_idle()
+    }
+
     /// Handles a heartbeat from another store.
     pub fn on_heartbeat(&mut self, from: StoreId, heartbeat: Heartbeat, now: Duration) {
         if heartbeat.is_call {
-            let answer = self.heartbeat(false);
+            let promise = heartbeat
+                .request
+                .and_then(|it| self.support.on_request(from, heartbeat.boot, it, now));
+            let answer = Heartbeat {
+                promise,
+                ..self.heartbeat(false)
+            };
             self.news.heartbeats.push((from, answer));
+        }
+        if let Some(promise) = heartbeat.promise {
+            self.support.on_promise(from, promise, now);
         }
         let Some(store) = self.stores.get_mut(&from) else {
             return;
@@ -172,7 +212,11 @@ impl StoreLiveness {
         self.polled_at = Some(now);
         // If this process was paused, the silence is no evidence that the other stores failed.
         let is_own_pause = since >= self.config.call_every;
-        let mut calls = Vec::new();
+        if is_own_pause {
+            self.support.on_pause(now);
+        }
+        let requests = self.support.poll(now).into_iter();
+        let mut calls: BTreeMap<_, _> = requests.map(|(store, it)| (store, Some(it))).collect();
         for (id, store) in &mut self.stores {
             if is_own_pause {
                 store.deadline = store.deadline.max(now + self.config.lost_after);
@@ -184,14 +228,21 @@ impl StoreLiveness {
             }
             if store.call_at <= now {
                 store.call_at = now + self.config.call_every;
-                calls.push(*id);
+                calls.entry(*id).or_default();
             }
         }
-        for store in calls {
-            let call = self.heartbeat(true);
+        for (store, request) in calls {
+            let call = Heartbeat {
+                request,
+                ..self.heartbeat(true)
+            };
             self.news.heartbeats.push((store, call));
         }
-        std::mem::take(&mut self.news)
+        LivenessChanges {
+            renewals: std::mem::take(&mut self.support.renewals),
+            support: std::mem::take(&mut self.support.changes),
+            ..std::mem::take(&mut self.news)
+        }
     }
 
     fn heartbeat(&mut self, is_call: bool) -> Heartbeat {
@@ -200,6 +251,8 @@ impl StoreLiveness {
             boot: self.boot,
             seq: self.seq,
             is_call,
+            request: None,
+            promise: None,
         }
     }
 }

@@ -193,10 +193,11 @@ impl Store {
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
-        let hooks = Arc::new(StoreHooks::default());
+
         let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
         let stores = Arc::new(stores);
         let cluster = Arc::new(ClusterState::new(dir.record()));
+        let hooks = Arc::new(StoreHooks::new(&cluster));
         let node = Node::start(NodeParts {
             dir,
             storage,

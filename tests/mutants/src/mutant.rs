@@ -236,6 +236,18 @@ pub enum Mutant {
     LostPrewriteCalledRolledBack,
     /// The client rolls back a lock that it meets, although the lock's transaction has committed.
     CommittedLockRolledBack,
+    /// A peer votes although its store still renews its promise.
+    BondIgnored,
+    /// A peer votes as soon as its store has withdrawn its support, before the last promise expires.
+    SupportHoldDropped,
+    /// A restarted store counts its epochs from the start again.
+    SupportEpochReused,
+    /// A leader that abandons a transfer relies on bonds that its token has released.
+    BondKeptAfterTransfer,
+    /// A store counts a promise from its arrival instead of from its request.
+    SupportFromReceiveTime,
+    /// Support keeps renewing a parent's lease while its split is proposed.
+    SupportedLeaseKeptInSplit,
 }
 
 impl Mutant {
@@ -341,6 +353,12 @@ impl Mutant {
         Mutant::AsyncCommitTooEarly,
         Mutant::LostPrewriteCalledRolledBack,
         Mutant::CommittedLockRolledBack,
+        Mutant::BondIgnored,
+        Mutant::SupportHoldDropped,
+        Mutant::SupportEpochReused,
+        Mutant::BondKeptAfterTransfer,
+        Mutant::SupportFromReceiveTime,
+        Mutant::SupportedLeaseKeptInSplit,
     ];
 
     /// Returns the mutant with this name, ignoring case.
@@ -443,6 +461,12 @@ impl Mutant {
             Mutant::AsyncCommitTooEarly => "T1",
             Mutant::LostPrewriteCalledRolledBack => "K8",
             Mutant::CommittedLockRolledBack => "T2",
+            Mutant::BondIgnored => "C7",
+            Mutant::SupportHoldDropped => "C7",
+            Mutant::SupportEpochReused => "C7",
+            Mutant::BondKeptAfterTransfer => "C7, R12",
+            Mutant::SupportFromReceiveTime => "C7",
+            Mutant::SupportedLeaseKeptInSplit => "M4",
         }
     }
 }

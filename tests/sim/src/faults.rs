@@ -110,7 +110,8 @@ impl AdminCall {
 
 /// Properties of the network and the machines that can be disabled in addition to the scheduled
 /// faults.
-const STANDING: [&str; 10] = [
+const STANDING: [&str; 11] = [
+    "support",
     "loss",
     "double",
     "late",

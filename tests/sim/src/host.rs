@@ -28,6 +28,7 @@ use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::{Destination, Roster};
 use tinykv_placement::core::MemberResolver;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
+use tinykv_replica::LeaseCell;
 use tinykv_replica::{
     Destroy, EntryFetch, Event, Factory, LogWrite, LsmReader, Outcome, RegionEpoch, RegionState,
     Shard, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness, ValueFetch,
@@ -65,6 +66,8 @@ pub(super) struct Host<S: StateMachine> {
     /// One in this many lease renewals is withheld from readers, which must then ask the shard; 0
     /// disables this.
     pub(super) withholds_one_in: u64,
+    /// The true time from which the cluster version allows support, if it ever does.
+    pub(super) supports_from: Option<Duration>,
     /// The highest version that each region has reached on this host, including versions lost in a
     /// crash.
     versions: BTreeMap<GroupId, u64>,
@@ -116,6 +119,8 @@ pub(super) struct Running<S: StateMachine> {
     roster: Roster,
     /// The liveness of other stores, on which hibernating groups rely.
     liveness: StoreLiveness,
+    /// The published leases that other stores extend.
+    supported: BTreeMap<GroupId, LeaseCell>,
 }
 
 /// A disk fault that may have lost acknowledged data.
@@ -218,6 +223,7 @@ impl<S: StateMachine> Host<S> {
             options: options(random),
             config,
             withholds_one_in: 0,
+            supports_from: None,
             versions: BTreeMap::new(),
             resolver: None,
         }

@@ -4,6 +4,7 @@
 mod durable;
 mod placement;
 mod rounds;
+mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub(super) struct Invariants {
     pub(super) placement: Placement,
     /// The heartbeat rounds that voters have acknowledged to their leaders.
     pub(super) rounds: Rounds,
+    /// The promises between stores, and the peers that they bind.
+    pub(super) support: support::Support,
 }
 
 /// A peer's state at the last check.
@@ -305,6 +308,7 @@ impl Invariants {
             }
         }
         self.rounds.on_send(now, message)?;
+        self.support.on_send(now, message)?;
         self.durable.on_send(message)
     }
 

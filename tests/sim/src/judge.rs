@@ -65,6 +65,8 @@ const MUST_HIT: &[&str] = &[
     "joint",
     "joint_order",
     "group_slept",
+    "lease_renewed_by_support",
+    "support_withdrawn_for_a_peer",
     "woken_by_a_request",
     "woken_by_a_lost_store",
     "replayed",

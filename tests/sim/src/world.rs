@@ -108,6 +108,7 @@ impl World {
                 }
                 let contacts = Contacts::new(member_ids.clone());
                 host.withholds_one_in = size.withholds_one_in;
+                host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
                 Store::new(host, contacts)
             })
             .collect();

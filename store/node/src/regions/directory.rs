@@ -3,19 +3,23 @@
 //! Shards publish changes. Services look up regions by group or key, and read their lease cells and
 //! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
 use parking_lot::Mutex;
+use tinykv_raft::SupportEpoch;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
+use tinykv_replica::{StoreId, SupportRenewal, Supporters};
 use tokio::sync::watch;
 
 use super::lease::{Lease, LeaseCell};
 use super::timeline::Timeline;
 use super::traffic::Traffic;
+use crate::regions::lease::{Expiry, Support};
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +90,8 @@ pub struct Directory {
     writing: Mutex<()>,
     changes: watch::Sender<()>,
     timeline: Timeline,
+    /// The newest epoch of each store that has supported this one, and the expiry of its promises.
+    promises: Mutex<BTreeMap<StoreId, (SupportEpoch, Arc<Expiry>)>>,
 }
 
 impl Directory {
@@ -178,7 +184,7 @@ impl Directory {
         let Some(entry) = self.group(lease.group) else {
             return false;
         };
-        let view = entry.view();
+        let view = entry.view.load();
         let Some(state) = &view.state else {
             return false;
         };
@@ -187,17 +193,46 @@ impl Directory {
             "group {}: a lease of another epoch than the published region's",
             lease.group
         );
-        let region = match entry.lease.load() {
-            Some(before) if *before.region == state.region => Arc::clone(&before.region),
-            _ => Arc::new(state.region.clone()),
+        let is_same = |it: &Lease| {
+            let supporters = it.support.as_ref().map(|it| &it.supporters);
+            (it.term, it.peer, it.region.epoch) == (lease.term, view.peer, lease.epoch)
+                && supporters == lease.supporters.as_ref()
         };
-        entry.lease.publish(Some(Lease {
-            term: lease.term,
-            peer: view.peer,
-            region,
-            valid_until: lease.valid_until,
-        }));
+        if !entry.lease.renew(lease.valid_until, is_same) {
+            entry.lease.publish(Some(Lease {
+                term: lease.term,
+                peer: view.peer,
+                region: Arc::new(state.region.clone()),
+                valid_until: Expiry::at(lease.valid_until),
+                support: lease.supporters.as_ref().map(|it| self.support(it)),
+            }));
+        }
         entry.lease.take_is_read()
+    }
+
+    /// Extends all leases that rely on one epoch of a store's support.
+    pub fn renew_support(&self, renewal: SupportRenewal) {
+        let mut promises = self.promises.lock();
+        let fresh = || (renewal.epoch, Arc::default());
+        let newest = promises.entry(renewal.store).or_insert_with(fresh);
+        if newest.0 < renewal.epoch {
+            *newest = fresh();
+        }
+        if newest.0 == renewal.epoch {
+            newest.1.set(renewal.valid_until.max(newest.1.get()));
+        }
+    }
+
+    fn support(&self, supporters: &Arc<Supporters>) -> Support {
+        let promises = self.promises.lock();
+        let current = supporters.stores.iter().filter_map(|(store, epoch)| {
+            let (newest, expiry) = promises.get(store)?;
+            (newest == epoch).then(|| Arc::clone(expiry))
+        });
+        Support {
+            supporters: Arc::clone(supporters),
+            promises: current.collect(),
+        }
     }
 
     fn put_region(&self, peer: PeerId, state: &Arc<RegionState>) {

@@ -10,15 +10,48 @@
 //! each renewal.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::Region;
+use tinykv_replica::{Region, Supporters};
+
+/// A time on the process's monotonic clock that is renewed in place. It is exclusive.
+#[derive(Debug, Default)]
+pub struct Expiry {
+    nanos: AtomicU64,
+}
+
+impl Expiry {
+    /// Creates an expiry at `time`.
+    pub fn at(time: Duration) -> Expiry {
+        let expiry = Expiry::default();
+        expiry.set(time);
+        expiry
+    }
+
+    /// Returns the current expiry time.
+    pub fn get(&self) -> Duration {
+        Duration::from_nanos(self.nanos.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn set(&self, time: Duration) {
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        self.nanos.store(nanos, Ordering::Release);
+    }
+}
+
+/// The promises of other stores that extend a lease.
+#[derive(Debug)]
+pub struct Support {
+    pub(crate) supporters: Arc<Supporters>,
+    /// The expiry of each supporter's epoch, which all leases of that epoch share.
+    pub(crate) promises: Vec<Arc<Expiry>>,
+}
 
 /// Permission to serve a region's reads locally until an expiry time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Lease {
     /// The leader's term.
     pub term: Term,
@@ -26,8 +59,21 @@ pub struct Lease {
     pub peer: PeerId,
     /// The locally applied region. Its range and epoch limit what may be read.
     pub region: Arc<Region>,
-    /// The expiry time on the process's monotonic clock, exclusive.
-    pub valid_until: Duration,
+    /// The expiry that the group's own last round grants.
+    pub valid_until: Expiry,
+    /// The stores that extend the lease beyond that, if any.
+    pub support: Option<Support>,
+}
+
+impl Lease {
+    /// Returns whether the lease covers the time `now`.
+    pub fn is_valid(&self, now: Duration) -> bool {
+        now < self.valid_until.get()
+            || self.support.as_ref().is_some_and(|support| {
+                let promised = support.promises.iter().filter(|it| now < it.get());
+                promised.count() >= support.supporters.needed
+            })
+    }
 }
 
 /// The cell in which a shard publishes one region's lease. It is empty while there is no lease.
@@ -52,6 +98,17 @@ impl LeaseCell {
     /// Returns the current lease. This alone does not make a read safe: see [`read_in_lease`].
     pub fn load(&self) -> Option<Arc<Lease>> {
         self.current.load_full()
+    }
+
+    /// Moves the expiry of the current lease if `is_same` accepts it, and returns whether it did.
+    pub(crate) fn renew(
+        &self,
+        valid_until: Duration,
+        is_same: impl FnOnce(&Lease) -> bool,
+    ) -> bool {
+        let current = self.current.load();
+        let same = current.as_ref().filter(|it| is_same(it));
+        same.map(|it| it.valid_until.set(valid_until)).is_some()
     }
 
     /// Publishes a lease, or revokes it with `None`. Only the owning shard calls this. The shard
@@ -97,7 +154,7 @@ pub fn read_in_lease<T>(
         && before.peer == after.peer
         && before.region.id == after.region.id
         && before.region.epoch == after.region.epoch;
-    if same && now < after.valid_until && in_region(&after) {
+    if same && after.is_valid(now) && in_region(&after) {
         cell.note_read();
         Ok(taken)
     } else {

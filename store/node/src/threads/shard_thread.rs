@@ -138,6 +138,9 @@ impl<S: StateMachine> ShardThread<S> {
                 .iter()
                 .for_each(|event| self.directory.timeline().on_event(event, now));
             self.shard.set_observe_writes(self.hooks.wants_writes());
+            if self.hooks.uses_support() {
+                self.shard.set_uses_support();
+            }
             self.health().running_since.set(Some(now));
             let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
             let effects = self.shard.run_once(&mut events, now, &reader);
@@ -234,6 +237,8 @@ impl<S: StateMachine> ShardThread<S> {
                 inbox.push_notice(Event::Local(message));
             }
             Effect::Watch(stores) => self.transport.need(self.number, stores),
+            Effect::WantSupport(stores) => self.transport.want_support(self.number, stores),
+            Effect::Withdraw(epoch) => self.transport.withdraw(epoch),
         }
         Ok(())
     }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{Event, PeerMessage, StateMachine, StoreId};
+use tinykv_replica::{SupportChange, SupportRenewal};
 
 use super::inbox::Inbox;
 use super::shard_health::ShardHealth;
 use super::shard_map::ShardMap;
 use super::throttle::Throttle;
 use super::wal_thread::Notice;
+use crate::regions::directory::Directory;
 use crate::transport::Sink;
 
 /// All shards of a process.
@@ -21,15 +23,21 @@ pub(crate) struct Shards<S: StateMachine> {
     health: Vec<ShardHealth>,
     shard_map: Arc<ShardMap>,
     throttle: Arc<Throttle>,
+    directory: Arc<Directory>,
 }
 
 impl<S: StateMachine> Shards<S> {
-    pub(crate) fn new(count: usize, throttle: Arc<Throttle>) -> Shards<S> {
+    pub(crate) fn new(
+        count: usize,
+        throttle: Arc<Throttle>,
+        directory: Arc<Directory>,
+    ) -> Shards<S> {
         assert!(count > 0, "a process has at least one shard");
         Shards {
             inboxes: (0..count).map(|_| Arc::new(Inbox::new())).collect(),
             health: (0..count).map(|_| ShardHealth::default()).collect(),
             shard_map: Arc::new(ShardMap::new(count)),
+            directory,
             throttle,
         }
     }
@@ -125,6 +133,14 @@ impl<S: StateMachine> Sink for Shards<S> {
 
     fn dead(&self, store: StoreId) {
         self.broadcast(|| Event::StoreDead(store));
+    }
+
+    fn renew(&self, renewal: SupportRenewal) {
+        self.directory.renew_support(renewal);
+    }
+
+    fn support(&self, store: StoreId, change: SupportChange) {
+        self.broadcast(|| Event::Support(store, change));
     }
 
     fn fresh(&self, store: StoreId) {

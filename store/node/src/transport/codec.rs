@@ -7,6 +7,7 @@
 mod values;
 
 use bytes::Bytes;
+use tinykv_raft::SupportEpoch;
 use tinykv_raft::{
     Append, AppendOutcome, AppendReply, GroupId, HeartbeatRound, LogIndex, Message, MessageBody,
     Refusal, Seq, Snapshot, Term, TimeoutNow, TransferToken, VoteKind, VoteReply, VoteRequest,
@@ -242,7 +243,9 @@ fn put_raft(out: &mut Encoder, message: &Message) {
         MessageBody::VoteRequest(_) => 1,
         MessageBody::VoteReply(_) => 2,
         MessageBody::Append(_) => 3,
-        MessageBody::AppendReply(_) => 4,
+        // Only a store that has asked for support gets the second kind.
+        MessageBody::AppendReply(AppendReply { support: None, .. }) => 4,
+        MessageBody::AppendReply(_) => 19,
         MessageBody::Snapshot(_) => 5,
         MessageBody::TimeoutNow(_) => 6,
     };
@@ -267,6 +270,11 @@ fn get_body(input: &mut Decoder<'_>, kind: u8) -> Result<MessageBody, FormatErro
         5 => MessageBody::Snapshot(Snapshot {
             metadata: get_metadata(input)?,
         }),
+        19 => {
+            let reply = get_append_reply(input)?;
+            let support = Some(SupportEpoch(input.u64()?));
+            MessageBody::AppendReply(AppendReply { support, ..reply })
+        }
         6 => MessageBody::TimeoutNow(TimeoutNow {
             token: get_token(input)?,
         }),
@@ -362,6 +370,9 @@ fn put_append_reply(out: &mut Encoder, reply: &AppendReply) {
         AppendOutcome::NeedsSnapshot => out.u8(3),
         AppendOutcome::Busy => out.u8(4),
     }
+    if let Some(epoch) = reply.support {
+        out.u64(epoch.0);
+    }
 }
 
 fn get_append_reply(input: &mut Decoder<'_>) -> Result<AppendReply, FormatError> {
@@ -380,7 +391,11 @@ fn get_append_reply(input: &mut Decoder<'_>) -> Result<AppendReply, FormatError>
         4 => AppendOutcome::Busy,
         _ => return Err(input.error("unknown outcome of an append")),
     };
-    Ok(AppendReply { seq, outcome })
+    Ok(AppendReply {
+        seq,
+        outcome,
+        support: None,
+    })
 }
 
 fn put_token(out: &mut Encoder, token: TransferToken) {

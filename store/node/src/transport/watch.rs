@@ -1,13 +1,15 @@
-//! Tracks which other processes are alive, so that groups can hibernate.
+//! Exchanges heartbeats with other processes, on which hibernation and supported leases rely.
 //!
 //! [`StoreLiveness`] makes the decisions; this module connects it to streams and shards. It is
-//! polled right after each input. Its heartbeats go to the queues, and every shard is notified of
-//! lost and fresh stores in the order of detection.
+//! polled right after each input. Its heartbeats go to the queues, and every shard is notified of its
+//! findings in their order.
 
 use std::time::Duration;
 
 use tinykv_proto::peer;
+use tinykv_raft::SupportEpoch;
 use tinykv_replica::{Heartbeat, StoreId, StoreLiveness};
+use tinykv_replica::{SupportPromise, SupportRequest};
 
 use super::{Shared, Transport};
 
@@ -17,7 +19,22 @@ impl Transport {
         self.watch(|liveness, now| liveness.need(shard, stores, now));
     }
 
-    /// Advances the liveness timers. Must be called at least every 100 ms.
+    /// Replaces the set of stores whose support a shard wants.
+    pub(crate) fn want_support(&self, shard: usize, stores: Vec<StoreId>) {
+        self.watch(|liveness, _| liveness.want_support(shard, stores));
+    }
+
+    /// Ends an epoch of this store's support.
+    pub(crate) fn withdraw(&self, epoch: SupportEpoch) {
+        self.watch(|liveness, now| liveness.withdraw(epoch, now));
+    }
+
+    /// Returns whether no support is wanted or given, so that a tick every 200 ms is enough.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.shared.liveness.lock().is_idle()
+    }
+
+    /// Advances the liveness timers. Must be called at every tick.
     pub(crate) fn tick(&self) {
         self.watch(|_, _| ());
     }
@@ -42,11 +59,15 @@ impl Transport {
         change(&mut liveness, now);
         let news = liveness.poll(now);
         // Notify under the lock, so that a later finding by another thread also arrives later.
+        news.renewals.into_iter().for_each(|it| sink.renew(it));
+        for (store, change) in news.support {
+            sink.support(store, change);
+        }
         news.lost.into_iter().for_each(|store| sink.lost(store));
         news.fresh.into_iter().for_each(|store| sink.fresh(store));
         drop(liveness);
-        // Withhold heartbeats while a shard is stuck. The followers of hibernating groups then wake
-        // up and replace its leaders.
+        // Withhold heartbeats while a shard is stuck. The followers of supported and hibernating groups
+        // then wake up and replace its leaders.
         if sink.is_stuck(now) {
             return;
         }
@@ -59,12 +80,43 @@ impl Transport {
 
 /// Converts a heartbeat from its protobuf form.
 pub fn heartbeat_from_proto(heartbeat: peer::Heartbeat) -> Heartbeat {
-    let peer::Heartbeat { boot, seq, is_call } = heartbeat;
-    Heartbeat { boot, seq, is_call }
+    let request = |it: peer::SupportRequest| SupportRequest {
+        sent_at: Duration::from_nanos(it.sent_at_ns),
+        hold: Duration::from_nanos(it.hold_ns),
+    };
+    let promise = |it: peer::SupportPromise| {
+        Some(SupportPromise {
+            epoch: SupportEpoch(it.epoch),
+            boot: it.boot,
+            request: request(it.request?),
+        })
+    };
+    Heartbeat {
+        boot: heartbeat.boot,
+        seq: heartbeat.seq,
+        is_call: heartbeat.is_call,
+        request: heartbeat.request.map(request),
+        promise: heartbeat.promise.and_then(promise),
+    }
 }
 
 /// Converts a heartbeat to its protobuf form.
 pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
-    let Heartbeat { boot, seq, is_call } = heartbeat;
-    peer::Heartbeat { boot, seq, is_call }
+    let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    let request = |it: SupportRequest| peer::SupportRequest {
+        sent_at_ns: nanos(it.sent_at),
+        hold_ns: nanos(it.hold),
+    };
+    let promise = |it: SupportPromise| peer::SupportPromise {
+        epoch: it.epoch.0,
+        boot: it.boot,
+        request: Some(request(it.request)),
+    };
+    peer::Heartbeat {
+        boot: heartbeat.boot,
+        seq: heartbeat.seq,
+        is_call: heartbeat.is_call,
+        request: heartbeat.request.map(request),
+        promise: heartbeat.promise.map(promise),
+    }
 }

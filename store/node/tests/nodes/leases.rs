@@ -19,7 +19,7 @@ async fn no_read_is_served_under_a_lease_where_that_is_off() {
         for number in 0..50 {
             cluster.put(1, "k", &number.to_string()).await;
             let leader = cluster.node(cluster.leader(1).await);
-            assert_eq!(lease(&leader), None, "after write {number}");
+            assert!(lease(&leader).is_none(), "after write {number}");
         }
         let leader = cluster.leader(1).await;
         let node = cluster.node(leader);

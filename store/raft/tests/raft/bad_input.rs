@@ -229,6 +229,7 @@ fn answers_to_what_was_never_sent_are_refused() {
     let reply = |seq, matched, durable| {
         let (matched, durable) = (LogIndex(matched), LogIndex(durable));
         MessageBody::AppendReply(AppendReply {
+            support: None,
             seq: Seq(seq),
             outcome: AppendOutcome::Accepted { matched, durable },
         })

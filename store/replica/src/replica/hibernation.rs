@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tinykv_raft::{LogIndex, MessageBody, PeerId, Role, Term};
 
-use super::Replica;
+use super::{Pace, Replica};
 use crate::event::{HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::StateMachine;
 use crate::region::{Peer, StoreId};
@@ -43,7 +43,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns whether the driver has no work in progress outside the Raft core.
-    fn is_at_rest(&self) -> bool {
+    pub(super) fn is_at_rest(&self) -> bool {
         let is_in_service = self.life.may_sleep()
             && !self.owes_children()
             && !self.campaigns_first
@@ -82,15 +82,21 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn others(&self) -> impl Iterator<Item = Peer> {
+    pub(super) fn others(&self) -> impl Iterator<Item = Peer> {
         let own = self.peer.id;
         let peers = self.region.peers.iter().copied();
         peers.filter(move |peer| peer.id != own)
     }
 
-    /// Counts an idle tick. A leader that has been idle long enough proposes hibernation to the
-    /// other peers.
-    pub(super) fn maybe_hibernate(&mut self, run: &mut Run<'_, S::Reply>) {
+    /// Returns whether this leader is about to propose hibernation. It then sends heartbeats at the
+    /// full rate, which announce its commit index and reveal reads under its lease.
+    pub(super) fn nears_hibernation(&self, limit: Option<u32>) -> bool {
+        self.is_leader() && limit.is_some_and(|limit| self.rest.idle_ticks >= slow_ticks_max(limit))
+    }
+
+    /// Counts idle ticks. A leader that has been idle long enough proposes hibernation to the other
+    /// peers.
+    pub(super) fn maybe_hibernate(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         let Some(limit) = run.config.hibernate_after_ticks else {
             return;
         };
@@ -104,8 +110,10 @@ impl<S: StateMachine> Replica<S> {
             self.rest.watch_ticks = 0;
             return;
         }
-        self.rest.idle_ticks = self.rest.idle_ticks.saturating_add(1);
-        self.rest.watch_ticks = self.rest.watch_ticks.saturating_sub(1);
+        let idle_ticks = self.rest.idle_ticks;
+        let slowly = idle_ticks.saturating_add(ticks).min(slow_ticks_max(limit));
+        self.rest.idle_ticks = slowly.max(idle_ticks.saturating_add(1));
+        self.rest.watch_ticks = self.rest.watch_ticks.saturating_sub(ticks);
         let since = self.rest.idle_ticks.checked_sub(limit);
         let is_due = since.is_some_and(|ticks| ticks.is_multiple_of(ASK_TICKS));
         if is_due && self.is_leader() && self.raft.may_hibernate() && self.are_others_fresh(run) {
@@ -120,7 +128,7 @@ impl<S: StateMachine> Replica<S> {
         self.others().all(|peer| run.fresh.contains(&peer.store))
     }
 
-    fn tell_others(&self, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn tell_others(&self, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
         for peer in self.others() {
             self.tell(peer, rest, run);
         }
@@ -155,7 +163,10 @@ impl<S: StateMachine> Replica<S> {
                     self.raft.hibernate();
                 }
             }
-            HibernationMessage::Wake if self.is_leader() => self.raft.wake(run.now),
+            HibernationMessage::Wake if self.is_leader() => {
+                self.raft.wake(run.now);
+                self.raft.send_heartbeats();
+            }
             HibernationMessage::Wake => self.tell(from, HibernationMessage::Disown, run),
             HibernationMessage::Disown => {
                 if !self.is_leader() && self.raft.leader() == Some(from.id) {
@@ -255,14 +266,22 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Resets the idle and last-heard times of a peer that woke in this run, so that its
-    /// hibernation does not count as silence of the other peers.
+    /// hibernation does not count as silence of the other peers. Neither does a slow pace.
     pub(super) fn note_waking(&mut self, run: &Run<'_, S::Reply>) {
         let sleeps = self.raft.is_hibernating();
-        if std::mem::replace(&mut self.rest.slept, sleeps) && !sleeps {
+        let has_woken = std::mem::replace(&mut self.rest.slept, sleeps) && !sleeps;
+        if has_woken {
             self.rest.idle_ticks = 0;
+        }
+        if has_woken || self.timer.pace == Pace::Slow {
             for heard in self.heard.values_mut() {
                 *heard = run.now;
             }
         }
     }
+}
+
+/// Returns the idle ticks that a leader may spend at a slow pace, if it hibernates after `limit`.
+fn slow_ticks_max(limit: u32) -> u32 {
+    limit - ASK_TICKS.min(limit / 2)
 }

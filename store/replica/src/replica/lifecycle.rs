@@ -9,12 +9,12 @@ use tinykv_raft::{
 };
 use tinykv_wal::{Record, RecoveredGroup};
 
-use super::Replica;
 use super::hibernation::IdleState;
 use super::life::{Damage, FlushWait, Life, Origin};
 use super::log::LogExtent;
 use super::merging::Merging;
 use super::requests::Requests;
+use super::{Replica, Timer};
 use crate::apply::Overlay;
 use crate::config::ShardConfig;
 use crate::effects::RegionChange;
@@ -237,7 +237,9 @@ impl<S: StateMachine> Replica<S> {
             non_members: BTreeMap::new(),
             heard: BTreeMap::new(),
             rest: IdleState::default(),
+            timer: Timer::default(),
             campaign_at: None,
+            campaign_delay: Duration::ZERO,
             leaderless_ticks: 0,
             parent: None,
             campaigns_first: false,
@@ -289,6 +291,8 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn void_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         if self.published.take().is_some() {
+            // A lease that this run has granted would be published after its revocation.
+            run.effects.leases.retain(|cell| cell.group != self.group);
             run.effects.lease_voids.push(self.group);
         }
     }

@@ -8,7 +8,7 @@ use tinykv_wal::Record;
 use super::Replica;
 use super::life::Life;
 use crate::effects::{EntryFetch, LeaseCell, RegionChange};
-use crate::event::PeerBody;
+use crate::event::{HibernationMessage, PeerBody};
 use crate::machine::StateMachine;
 use crate::outcome::{Answer, Outcome, ReadGrant};
 use crate::run::{Awaiting, Durable, Run};
@@ -76,6 +76,12 @@ impl<S: StateMachine> Replica<S> {
         }
         if ready.must_sync || !ready.send_after_persist.is_empty() {
             self.await_durable(Durable::Ready(ready.number), run);
+        }
+        if let Some(epoch) = ready
+            .withdraw
+            .filter(|it| !run.effects.withdrawals.contains(it))
+        {
+            run.effects.withdrawals.push(epoch);
         }
         if let Some(change) = ready.leadership {
             self.on_leadership(change, run);
@@ -151,6 +157,13 @@ impl<S: StateMachine> Replica<S> {
                 run.refuse(Some(proposed.waiter), self.not_leader());
             }
         }
+        if self.leadership.role == Role::Leader
+            && self.leadership.term == change.term
+            && run.config.uses_support
+        {
+            // This peer has stepped down, and its bound followers would notice that only slowly.
+            self.tell_others(HibernationMessage::Disown, run);
+        }
         self.leadership = change;
         self.announce_leader(run);
     }
@@ -213,7 +226,9 @@ impl<S: StateMachine> Replica<S> {
                 None => lease.valid_until,
                 Some(limit) => lease.valid_until.min(limit?),
             };
+            let is_renewed = limit.is_none() || planted(Mutant::SupportedLeaseKeptInSplit);
             Some(LeaseCell {
+                supporters: self.supporters().filter(|_| is_renewed),
                 group: self.group,
                 term: lease.term,
                 epoch: self.region.epoch,
@@ -223,10 +238,16 @@ impl<S: StateMachine> Replica<S> {
         if cell == self.published {
             return;
         }
-        match cell {
-            Some(cell) => run.effects.leases.push(cell),
-            None => run.effects.lease_voids.push(self.group),
+        // A supported lease renews itself, so it must be revoked before this run's messages leave.
+        let supporters = cell.as_ref().and_then(|it| it.supporters.as_ref());
+        let before = self
+            .published
+            .as_ref()
+            .and_then(|it| it.supporters.as_ref());
+        if cell.is_none() || (before.is_some() && before != supporters) {
+            self.void_lease(run);
         }
+        run.effects.leases.extend(cell.clone());
         self.published = cell;
     }
 }

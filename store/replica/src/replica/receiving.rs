@@ -84,7 +84,20 @@ impl<S: StateMachine> Replica<S> {
         self.check_content(&raft, run)?;
         self.remember(message.from);
         let from = raft.from;
-        self.raft.step(raft, run.now).map_err(DropReason::Refused)?;
+        let (support, doubted) = (
+            run.supports.of(message.from.store, &raft),
+            self.raft.doubts_leader(),
+        );
+        self.raft
+            .step_supported(raft, support, run.now)
+            .map_err(DropReason::Refused)?;
+        if !doubted
+            && self.raft.doubts_leader()
+            && !is_asked_hibernating
+            && let Some(leader) = self.leader()
+        {
+            self.tell(leader, HibernationMessage::Wake, run);
+        }
         if is_asked_hibernating {
             self.wake_with_leader(run);
         }
@@ -169,7 +182,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(crate) fn on_tick(&mut self, run: &mut Run<'_, S::Reply>) {
+    /// Advances the peer's timers by one tick. `ticks` of the shard have passed since the last call.
+    pub(crate) fn on_tick(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.expire_requests(run);
         match &mut self.life {
             Life::Removing(wait) | Life::Damaged(Damage::Removing(wait)) => wait.ticks += 1,
@@ -183,15 +197,20 @@ impl<S: StateMachine> Replica<S> {
             | Life::Uninitialized
             | Life::Active
             | Life::Installing(_)
-            | Life::PendingRemoval => self.tick_in_service(run),
+            | Life::PendingRemoval => self.tick_in_service(ticks, run),
         }
     }
 
-    fn tick_in_service(&mut self, run: &mut Run<'_, S::Reply>) {
+    fn tick_in_service(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.tick_merge(run);
+        self.want_support(run);
         self.raft.tick(run.now);
         self.retry_install(run);
-        if self.campaign_at.is_some_and(|at| at <= run.now) {
+        let free_at = self.raft.vote_hold_until() + self.campaign_delay;
+        if self
+            .campaign_at
+            .is_some_and(|at| at.max(free_at) <= run.now)
+        {
             self.campaign_at = None;
             self.raft.campaign(run.now);
         }
@@ -202,7 +221,7 @@ impl<S: StateMachine> Replica<S> {
             self.leaderless_ticks += 1;
             self.probe_membership(run);
         }
-        self.maybe_hibernate(run);
+        self.maybe_hibernate(ticks, run);
     }
 
     /// Periodically asks the other peers whether this peer was removed. A peer that cannot campaign
@@ -353,6 +372,7 @@ impl<S: StateMachine> Replica<S> {
             .unwrap_or(u32::MAX)
             .saturating_mul(TURN_TICKS);
         self.campaign_at = Some(run.now + wait + run.config.tick * turn_ticks);
+        self.campaign_delay = run.config.tick * turn_ticks / 2;
     }
 
     /// Records that the LSM is durable up to `flushed`, and compacts the log entries that no peer

@@ -56,7 +56,7 @@ impl<S: StateMachine> Replica<S> {
         let entry = self.propose_command(epoch, &AdminCommand::Split { keys, ids }, run)?;
         self.proposed_split = Some(ProposedSplit {
             entry,
-            lease_until: self.published.map(|cell| cell.valid_until),
+            lease_until: self.published.as_ref().map(|cell| cell.valid_until),
         });
         Ok(entry)
     }
@@ -162,7 +162,7 @@ impl<S: StateMachine> Replica<S> {
         };
         // Revoke the lease on the right part before any effect of this run can reveal the split.
         self.void_lease(run);
-        run.effects.leases.retain(|cell| cell.group != self.group);
+
         self.change_state(state, run);
         let children = splitting.children.iter();
         let children = children.map(|state| Arc::new(state.region.clone()));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{EntryId, PeerId, Role, Status};
 
-use super::Replica;
+use super::{Pace, Replica};
 use crate::config::ShardConfig;
 use crate::machine::StateMachine;
 use crate::region::{Peer, RegionEpoch, RegionState};
@@ -30,7 +30,8 @@ pub struct GroupStatus {
     /// On a leader, the peers that are not caught up: still being probed, receiving a snapshot, or
     /// too far behind. A learner in this list cannot be promoted.
     pub pending_peers: Vec<PeerId>,
-    /// On a leader, each other peer and the time since its last message.
+    /// On a leader, each other peer and the time since its last message, or since it last owed no
+    /// reply.
     pub silent: Vec<(PeerId, Duration)>,
     /// Approximate bytes of log that were appended since the process started and are not yet
     /// compacted.
@@ -60,10 +61,12 @@ impl<S: StateMachine> Replica<S> {
         let hibernating = self.raft.is_hibernating();
         let heard = self.heard.iter().filter(|_| raft.role == Role::Leader);
         let silent = heard
-            .map(|(id, at)| match hibernating {
-                true => (*id, Duration::ZERO),
-                false => (*id, now.saturating_sub(*at)),
-            })
+            .map(
+                |(id, at)| match hibernating || self.timer.pace == Pace::Slow {
+                    true => (*id, Duration::ZERO),
+                    false => (*id, now.saturating_sub(*at)),
+                },
+            )
             .collect();
         GroupStatus {
             peer: self.peer,

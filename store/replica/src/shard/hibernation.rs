@@ -1,4 +1,4 @@
-//! Tracks the groups that are awake and the stores that hibernating groups depend on.
+//! Tracks the hibernating groups and the stores that they depend on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use super::Shard;
 use crate::config::ShardConfig;
 use crate::machine::StateMachine;
 use crate::region::StoreId;
+use crate::replica::Pace;
 use crate::run::Run;
 
 /// The shard's hibernation index, updated for every group that a run touched.
 #[derive(Debug, Default)]
 pub(super) struct Sleepers {
-    /// Groups that need ticks.
-    pub(super) awake: BTreeSet<GroupId>,
+    hibernating: BTreeSet<GroupId>,
     /// The stores that each group watches.
     watched: BTreeMap<GroupId, BTreeSet<StoreId>>,
     /// The number of groups that watch each store.
@@ -25,7 +25,20 @@ pub(super) struct Sleepers {
 }
 
 impl Sleepers {
-    fn watch(&mut self, group: GroupId, stores: BTreeSet<StoreId>) {
+    pub(super) fn set_pace(&mut self, group: GroupId, before: Pace, pace: Pace) {
+        if pace == Pace::Hibernating {
+            self.hibernating.insert(group);
+        } else if before == Pace::Hibernating {
+            self.hibernating.remove(&group);
+        }
+    }
+
+    pub(super) fn forget(&mut self, group: GroupId) {
+        self.hibernating.remove(&group);
+        self.watch(group, BTreeSet::new());
+    }
+
+    pub(super) fn watch(&mut self, group: GroupId, stores: BTreeSet<StoreId>) {
         let known = self.watched.get(&group);
         if known.map_or(stores.is_empty(), |known| *known == stores) {
             return;
@@ -59,21 +72,9 @@ impl Sleepers {
 }
 
 impl<S: StateMachine> Shard<S> {
-    /// Updates the hibernation index for a touched group, which may have been destroyed.
-    pub(super) fn note_sleep(&mut self, group: GroupId) {
-        let replica = self.replicas.get(group);
-        match replica.is_some_and(|replica| !replica.is_hibernating()) {
-            true => self.sleepers.awake.insert(group),
-            false => self.sleepers.awake.remove(&group),
-        };
-        let limit = self.config.hibernate_after_ticks;
-        let watched = replica.map(|replica| replica.stores_watched(limit));
-        self.sleepers.watch(group, watched.unwrap_or_default());
-    }
-
     /// Returns the number of hibernating groups.
     pub fn hibernating(&self) -> usize {
-        self.replicas.iter().count() - self.sleepers.awake.len()
+        self.sleepers.hibernating.len()
     }
 
     pub(super) fn on_store_lost(&mut self, store: StoreId, run: &mut Run<'_, S::Reply>) {
@@ -93,6 +94,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     pub(super) fn on_store_dead(&mut self, store: StoreId, run: &mut Run<'_, S::Reply>) {
+        run.effects.withdrawals.extend(run.supports.given(store));
         let leader_is_there = |replica: &crate::replica::Replica<S>| {
             let leader = replica.leader().filter(|_| !replica.is_leader());
             leader.is_some_and(|leader| leader.store == store)

@@ -245,7 +245,7 @@ impl<S: StateMachine> Shard<S> {
         let Some(record) = recorded else {
             return self.destroy(group, run);
         };
-        if let Some(replica) = self.replicas.remove(group) {
+        if let Some(replica) = self.remove(group) {
             replica.end_unrecorded(run);
             let mut tombstone = Tombstone::recording(*record);
             tombstone.on_recorded::<S>(group, run);

@@ -16,6 +16,7 @@ use crate::outcome::{Doubt, Refusal, WaiterId};
 use crate::region::{Peer, RegionEpoch, StoreId};
 use crate::replica::Replica;
 use crate::run::{Durable, Run};
+use crate::store_support::SupportChange;
 use crate::tombstone::{Stage, Tombstone};
 
 impl<S: StateMachine> Shard<S> {
@@ -102,6 +103,7 @@ impl<S: StateMachine> Shard<S> {
                 run.fresh.insert(store);
             }
             Event::StoreLost(store) => self.on_store_lost(store, run),
+            Event::Support(store, change) => self.on_support(store, change, run),
             // Already handled by `choose_priority`, because the priority applies to the whole run.
             Event::SetLeaderPriority(_) => {}
             Event::PoolStuck => run.stall.on_hang(run.now),
@@ -150,11 +152,32 @@ impl<S: StateMachine> Shard<S> {
             return;
         }
         self.watch_disk(run);
-        // Groups that are still awake at the end of the run are added back to the set.
-        for group in std::mem::take(&mut self.sleepers.awake) {
-            if let Some(replica) = self.touch(group) {
-                replica.on_tick(run);
+        run.supports.on_tick();
+        self.timers.advance();
+        while let Some(group) = self.timers.pop() {
+            let replica = self.replicas.get_mut(group);
+            if let Some(ticks) = replica.and_then(|it| self.timers.fire(group, &mut it.timer))
+                && let Some(replica) = self.touch(group)
+            {
+                replica.on_tick(ticks, run);
             }
+        }
+    }
+
+    fn on_support(&mut self, store: StoreId, change: SupportChange, run: &mut Run<'_, S::Reply>) {
+        run.supports.on_change(store, change);
+        match change {
+            SupportChange::Given(_) | SupportChange::Received(_) => {}
+            SupportChange::Withdrawn {
+                epoch,
+                hold_until,
+                silence,
+            } => {
+                let tick = run.config.tick;
+                self.replicas
+                    .touch_where(|it| it.on_support_withdrawn(epoch, hold_until, silence, tick));
+            }
+            SupportChange::Lost => self.replicas.touch_where(|it| it.on_support_lost(store)),
         }
     }
 

@@ -147,6 +147,8 @@ fn another_boot_is_a_loss_and_an_older_word_is_none() {
     let old = Heartbeat {
         boot: 1,
         seq: 999,
+        request: None,
+        promise: None,
         is_call: false,
     };
     let now = pair.now;

@@ -124,6 +124,7 @@ fn leading(learner: Peer) -> Single {
 /// Returns a reply in which a peer acknowledges the log up to `upto`.
 fn accepts(single: &Single, from: Peer, upto: LogIndex) -> Event {
     let reply = AppendReply {
+        support: None,
         seq: Seq(0),
         outcome: AppendOutcome::Accepted {
             matched: upto,

@@ -307,7 +307,11 @@ impl Store {
     fn execute_one(&mut self, effect: Effect<'_, Vec<u32>>, now: u64, out: &mut Outbox) {
         match effect {
             Effect::VoidLease(group) => drop(self.leases.remove(&group)),
-            Effect::Route(_) | Effect::CountDropped(_) | Effect::Observe(_) => {}
+            Effect::WantSupport(_)
+            | Effect::Withdraw(_)
+            | Effect::Route(_)
+            | Effect::CountDropped(_)
+            | Effect::Observe(_) => {}
             Effect::Send(messages) => out.messages.extend(messages),
             Effect::Write(batch) => self.lsm.write(batch),
             Effect::ReportDamage(group, peer, error) => {

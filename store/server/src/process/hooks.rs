@@ -6,14 +6,28 @@ use tinykv_node::hooks::Hooks;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Observed, RegionChange};
 
+use crate::context::cluster::ClusterState;
 use crate::feed::Watchers;
 use crate::regions::changed::ChangedRegions;
 
+/// The cluster version from which stores support each other's leaders.
+const SUPPORT_VERSION: u32 = 6;
+
 /// The receivers of a store's node events.
-#[derive(Default)]
 pub(super) struct StoreHooks {
+    pub(super) cluster: Arc<ClusterState>,
     pub(super) changed_regions: Arc<ChangedRegions>,
     pub(super) watchers: Arc<Watchers>,
+}
+
+impl StoreHooks {
+    pub(super) fn new(cluster: &Arc<ClusterState>) -> StoreHooks {
+        StoreHooks {
+            cluster: Arc::clone(cluster),
+            changed_regions: Arc::default(),
+            watchers: Arc::default(),
+        }
+    }
 }
 
 impl Hooks for StoreHooks {
@@ -23,6 +37,10 @@ impl Hooks for StoreHooks {
 
     fn damaged(&self, group: GroupId, peer: PeerId) {
         Hooks::damaged(self.changed_regions.as_ref(), group, peer);
+    }
+
+    fn uses_support(&self) -> bool {
+        self.cluster.cluster_version() >= SUPPORT_VERSION
     }
 
     fn wants_writes(&self) -> bool {

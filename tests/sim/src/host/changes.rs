@@ -1,8 +1,10 @@
 //! Checks the shard's changes to regions, leaders and leases against the invariants.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tinykv_raft::{EntryId, GroupId, PeerId, Term};
+use tinykv_replica::SupportRenewal;
 use tinykv_replica::{
     Event, LeaseCell, LocalBody, LocalMessage, Observed, ReadGrant, RegionChange, RegionState,
     Replica, StateMachine,
@@ -70,6 +72,7 @@ impl<S: StateMachine> Host<S> {
                 context.report.probe("peer_removed");
                 if let Some(running) = &mut self.running {
                     running.regions.remove(group);
+                    running.supported.remove(group);
                     running.leads.remove(group);
                 }
                 context.invariants.on_lease_void(store, *group);
@@ -125,34 +128,65 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
+    /// Checks the current expiry of a lease.
+    fn check_lease(&self, context: &mut Context, lease: &LeaseCell) -> Result<(), String> {
+        /// The expiry that stands for the endless lease of a group with one voter.
+        const END_OF_RUN: Duration = Duration::from_hours(24);
+
+        let Some(running) = &self.running else {
+            return Ok(());
+        };
+        let Some(state) = running.regions.get(&lease.group) else {
+            return Err(format!(
+                "store {} has a lease of group {}, which is not in service there",
+                self.id, lease.group
+            ));
+        };
+        let replica = running.shard.replica(lease.group);
+        let configuration = replica.map(Replica::configuration);
+        let applied = running.engine.applied(lease.group);
+        let invariants = &mut context.invariants;
+        invariants
+            .rounds
+            .on_lease(self.id, lease, configuration, applied)?;
+        let until = invariants.support.on_lease(lease)?.min(END_OF_RUN);
+        let until = self.computer.clock.true_instant(until);
+        invariants.on_lease(context.schedule.now(), self.id, &state.region, until)
+    }
+
+    /// Publishes a promise of another store, and checks the leases that it extends.
+    pub(super) fn on_renewal(
+        &self,
+        context: &mut Context,
+        renewal: SupportRenewal,
+    ) -> Result<(), String> {
+        let Some(running) = &self.running else {
+            return Ok(());
+        };
+        context.invariants.support.on_renewal(renewal)?;
+        running.directory.renew_support(renewal);
+        for lease in running.supported.values() {
+            context.report.probe("lease_renewed_by_support");
+            self.check_lease(context, lease)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn on_lease(
         &mut self,
         context: &mut Context,
         lease: LeaseCell,
     ) -> Result<(), HostError> {
-        let until = self.computer.clock.true_instant(lease.valid_until);
+        self.check_lease(context, &lease)
+            .map_err(HostError::Violation)?;
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        let Some(state) = running.regions.get(&lease.group) else {
-            return Err(HostError::Violation(format!(
-                "store {} has a lease of group {}, which is not in service there",
-                self.id, lease.group
-            )));
-        };
-        let replica = running.shard.replica(lease.group);
-        let configuration = replica.map(Replica::configuration);
-        let applied = running.engine.applied(lease.group);
-        context
-            .invariants
-            .rounds
-            .on_lease(self.id, &lease, configuration, applied)
-            .map_err(HostError::Violation)?;
-        context
-            .invariants
-            .on_lease(context.schedule.now(), self.id, &state.region, until)
-            .map_err(HostError::Violation)?;
         let group = lease.group;
+        match lease.supporters {
+            Some(_) => running.supported.insert(group, lease.clone()),
+            None => running.supported.remove(&group),
+        };
         if context.random.chance(self.withholds_one_in) {
             running.directory.void_lease(group);
         } else if running.directory.grant_lease(&lease) {

@@ -124,6 +124,7 @@ impl<S: StateMachine> Host<S> {
             flush_wanted: false,
             log_is_stuck: false,
             roster: Roster::default(),
+            supported: BTreeMap::new(),
             liveness: StoreLiveness::new(self.life, LivenessConfig::default()),
         });
         Ok(effects)

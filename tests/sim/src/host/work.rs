@@ -67,7 +67,22 @@ impl<S: StateMachine> Host<S> {
             return;
         };
         let news = running.liveness.poll(now);
+        for renewal in news.renewals {
+            self.on_renewal(context, renewal)
+                .unwrap_or_else(|violation| panic!("{violation}"));
+        }
+        for (store, change) in news.support {
+            self.post(context, Event::Support(store, change));
+        }
         for (to, heartbeat) in news.heartbeats {
+            if let Some(promise) = heartbeat.promise {
+                let (now, clock) = (context.now(), self.computer.clock);
+                let checked = context
+                    .invariants
+                    .support
+                    .on_promise(now, self.id, clock, promise);
+                checked.unwrap_or_else(|violation| panic!("{violation}"));
+            }
             context.send_heartbeat(self.id, to, heartbeat);
         }
         for lost in news.lost {
@@ -113,6 +128,9 @@ impl<S: StateMachine> Host<S> {
             return Ok(());
         };
         running.run_scheduled = false;
+        if self.supports_from.is_some_and(|from| from <= context.now()) {
+            running.shard.set_uses_support();
+        }
         let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
         let lost = |event: &Event| matches!(event, Event::StoreLost(_));
         let was_hibernating = running.shard.hibernating();
@@ -157,8 +175,12 @@ impl<S: StateMachine> Host<S> {
         mut effects: Effects<S::Reply>,
     ) -> Result<(), HostError> {
         let applied = self.applied_as_leader(&effects.observed);
+        let withdraws = !effects.withdrawals.is_empty();
         effects.execute(|effect| self.execute_one(context, effect))?;
         self.check_acknowledged(context, &applied)?;
+        if withdraws {
+            self.poll_liveness(context);
+        }
         self.start_sync(context)
     }
 
@@ -173,6 +195,7 @@ impl<S: StateMachine> Host<S> {
         match effect {
             Effect::VoidLease(group) => {
                 running.directory.void_lease(group);
+                running.supported.remove(&group);
                 context.invariants.on_lease_void(self.id, group);
             }
             // The simulator has only one shard per process.
@@ -226,6 +249,13 @@ impl<S: StateMachine> Host<S> {
             Effect::Watch(stores) => {
                 let now = self.computer.clock.local(context.now());
                 running.liveness.need(0, stores, now);
+            }
+            Effect::WantSupport(stores) => running.liveness.want_support(0, stores),
+            Effect::Withdraw(epoch) => {
+                context.report.probe("support_withdrawn_for_a_peer");
+                running
+                    .liveness
+                    .withdraw(epoch, self.computer.clock.local(context.now()));
             }
         }
         Ok(())

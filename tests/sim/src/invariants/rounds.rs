@@ -17,10 +17,10 @@ use tinykv_replica::{LeaseCell, PeerBody, PeerMessage, StoreId};
 use super::super::host::Clock;
 
 /// Tolerance for rounding errors in clock readings.
-const ROUNDING: Duration = Duration::from_micros(1);
+pub(super) const ROUNDING: Duration = Duration::from_micros(1);
 
 /// Maximum clock drift that the guarantees allow, in percent.
-const DRIFT_PERCENT: u32 = 20;
+pub(super) const DRIFT_PERCENT: u32 = 20;
 
 /// The tag of a split command, stored in its second byte.
 const KIND_SPLIT: u8 = 2;
@@ -171,6 +171,14 @@ impl Rounds {
         configuration: Option<&Configuration>,
         applied: LogIndex,
     ) -> Result<(), String> {
+        let needed = lease.supporters.as_ref().map(|it| it.needed);
+        if let (Some(needed), Some(it)) = (needed, configuration)
+            && (needed < it.voters.len() / 2 || !it.voters_outgoing.is_empty())
+        {
+            return Err(format!(
+                "C7: the supporters of {lease:?} are no quorum of {it:?}"
+            ));
+        }
         if configuration.is_some_and(is_alone) {
             return Ok(());
         }
@@ -194,10 +202,14 @@ impl Rounds {
         }
         reign.lease = lease.valid_until;
         match reign.split {
-            Some((index, limit)) if applied < index && lease.valid_until > limit => Err(format!(
-                "M4: store {store} renews the lease {lease:?} beyond {limit:?}, and a split \
+            Some((index, limit))
+                if applied < index && (lease.valid_until > limit || lease.supporters.is_some()) =>
+            {
+                Err(format!(
+                    "M4: store {store} renews the lease {lease:?} beyond {limit:?}, and a split \
                      at {index} is proposed and not applied: {applied}"
-            )),
+                ))
+            }
             _ => Ok(()),
         }
     }

@@ -66,7 +66,7 @@ impl Platform for SimPlatform {
 
     fn lease(&self) -> Option<(Term, Duration)> {
         let lease = self.directory.group(GROUP)?.lease().load()?;
-        Some((lease.term, lease.valid_until))
+        Some((lease.term, lease.valid_until.get()))
     }
 
     fn changes(&self) -> watch::Receiver<()> {

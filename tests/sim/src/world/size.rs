@@ -1,5 +1,7 @@
 //! The size of a seed's cluster.
 
+use std::time::Duration;
+
 use tinykv_env::Prng;
 
 use super::super::setup::Profile;
@@ -19,6 +21,8 @@ pub(super) struct Size {
     pub(super) hibernate_after: Option<u32>,
     /// One in this many lease renewals is withheld from readers; 0 disables this.
     pub(super) withholds_one_in: u64,
+    /// The time from which stores support each other: never, from the start, or after an upgrade.
+    pub(super) supports_from: Option<Duration>,
 }
 
 impl Size {
@@ -34,6 +38,7 @@ impl Size {
                 regions_max: 1,
                 hibernate_after: None,
                 withholds_one_in: 20,
+                supports_from: Some(Duration::ZERO),
             };
         }
         let stores = match random.below(10) {
@@ -60,6 +65,11 @@ impl Size {
             regions_max,
             hibernate_after,
             withholds_one_in: 4 * random.below(2),
+            supports_from: match random.below(4) {
+                0 => None,
+                1 => Some(Duration::from_millis(random.below(8_000))),
+                _ => Some(Duration::ZERO),
+            },
         }
     }
 }

@@ -76,7 +76,7 @@ fn a_removed_peer_takes_its_lease_along_and_a_younger_one_stays() {
         peer: PeerId(10),
     };
     directory.apply(&gone);
-    assert_eq!(entry.lease().load(), None);
+    assert!(entry.lease().load().is_none());
     assert_eq!(found(&directory, "a"), None);
     directory.apply(&region(1, 11, "", ""));
     directory.apply(&gone);

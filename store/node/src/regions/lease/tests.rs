@@ -23,7 +23,8 @@ fn lease(term: u64, version: u64, end_key: &'static str) -> Lease {
         term: Term(term),
         peer: PeerId(1),
         region: Arc::new(region),
-        valid_until: END,
+        valid_until: Expiry::at(END),
+        support: None,
     }
 }
 
@@ -119,7 +120,7 @@ fn another_term_or_epoch_is_another_lease() {
 fn a_lease_extended_while_reading_counts_as_extended() {
     let extend = |cell: &LeaseCell| {
         cell.publish(Some(Lease {
-            valid_until: END * 2,
+            valid_until: Expiry::at(END * 2),
             ..lease(1, 1, "z")
         }));
     };
@@ -139,4 +140,29 @@ fn only_reads_that_were_served_are_noted() {
     assert_eq!((read_at(INSIDE), read_at(INSIDE)), (Ok(()), Ok(())));
     assert!(cell.take_is_read());
     assert!(!cell.take_is_read(), "taken");
+}
+
+#[test]
+fn the_promises_of_a_quorum_extend_a_lease() {
+    let promises = vec![
+        Arc::new(Expiry::at(END * 2)),
+        Arc::new(Expiry::at(END * 3)),
+        Arc::default(),
+    ];
+    let supporters = Arc::new(Supporters {
+        needed: 2,
+        stores: Vec::new(),
+    });
+    let renewed = Arc::clone(&promises[2]);
+    let lease = Lease {
+        support: Some(Support {
+            supporters,
+            promises,
+        }),
+        ..lease(1, 1, "z")
+    };
+    assert!(lease.is_valid(END + INSIDE));
+    assert!(!lease.is_valid(END * 2), "one store is no quorum");
+    renewed.set(END * 4);
+    assert!(lease.is_valid(END * 2) && !lease.is_valid(END * 3));
 }

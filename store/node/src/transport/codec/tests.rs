@@ -94,6 +94,7 @@ fn body(random: &mut Prng) -> MessageBody {
             },
         }),
         2 => MessageBody::AppendReply(AppendReply {
+            support: random.chance(2).then(|| SupportEpoch(random.next_u64())),
             seq: Seq(random.next_u64()),
             outcome: match random.below(5) {
                 0 => AppendOutcome::Accepted {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Command, Event, Proposal, ReadRequest, RegionEpoch, WaiterId};
 
-use super::Figures;
-use super::{Cluster, KEYS_PER_GROUP, Open};
+use super::{Cluster, Figures, KEYS_PER_GROUP, Open};
 use crate::history::{Ending, History};
 use crate::lists::encode_append;
 use crate::random::Random;
@@ -98,7 +97,7 @@ pub(super) fn lease_read(
     figures: &mut Figures,
     founded: u64,
 ) {
-    let cells: Vec<_> = store.leases.values().copied().collect();
+    let cells: Vec<_> = store.leases.values().collect();
     let Some(cell) = random.pick(&cells) else {
         return;
     };

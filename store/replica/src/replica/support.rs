@@ -1,0 +1,109 @@
+//! A peer's pace, and its part in the support between stores.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tinykv_raft::{Role, SupportEpoch};
+
+use crate::effects::Supporters;
+use crate::machine::StateMachine;
+use crate::region::StoreId;
+use crate::run::Run;
+use crate::store_support::HOLD_MAX;
+
+use super::Replica;
+
+/// How often a replica needs a tick.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// At every tick, because it has work in progress or no support.
+    Fast,
+    /// Rarely, because it is settled and the stores' heartbeats detect failures.
+    Slow,
+    /// Never. This is also the pace of a replica that its shard has not scheduled yet.
+    #[default]
+    Hibernating,
+}
+
+/// A replica's position in its shard's timer wheel, counted in that shard's ticks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timer {
+    /// The pace at the end of the last run.
+    pub(crate) pace: Pace,
+    /// The next tick that visits the replica.
+    pub(crate) due: Option<u64>,
+    /// The last tick that the replica got, or at which it woke.
+    pub(crate) last: u64,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Returns how often this peer needs a tick in its current state.
+    pub(crate) fn pace(&self, hibernate_after_ticks: Option<u32>) -> Pace {
+        if self.is_hibernating() {
+            return Pace::Hibernating;
+        }
+        let is_settled = self.raft.may_tick_slowly() && self.is_at_rest();
+        match is_settled && !self.nears_hibernation(hibernate_after_ticks) {
+            true => Pace::Slow,
+            false => Pace::Fast,
+        }
+    }
+
+    /// Returns whether this peer can do nothing more when its writes become durable. A follower's
+    /// acknowledgements are sent by the log itself.
+    pub(crate) fn ignores_log(&self) -> bool {
+        self.raft.role() == Role::Follower
+            && self.raft.commit() <= self.raft.durable()
+            && self.is_at_rest()
+    }
+
+    /// Asks for the support of the other peers' stores, if this peer leads.
+    pub(super) fn want_support(&mut self, run: &mut Run<'_, S::Reply>) {
+        if !run.config.uses_support {
+            return;
+        }
+        self.raft.use_support(run.config.vote_hold_supported);
+        if self.is_leader() {
+            self.others().for_each(|peer| run.supports.want(peer.store));
+        }
+    }
+
+    /// Returns the stores that extend this leader's lease. The published list is reused if it is
+    /// unchanged.
+    pub(super) fn supporters(&self) -> Option<Arc<Supporters>> {
+        let (needed, bound) = self.raft.supporters()?;
+        let stores = bound.filter_map(|(peer, epoch)| Some((self.region.peer(peer)?.store, epoch)));
+        let published = self
+            .published
+            .as_ref()
+            .and_then(|it| it.supporters.as_ref());
+        Some(match published {
+            Some(it) if it.needed == needed && it.stores.iter().copied().eq(stores.clone()) => {
+                Arc::clone(it)
+            }
+            _ => Arc::new(Supporters {
+                needed,
+                stores: stores.collect(),
+            }),
+        })
+    }
+
+    /// Ends this peer's bond to `epoch`. Returns whether there was one.
+    pub(crate) fn on_support_withdrawn(
+        &mut self,
+        epoch: SupportEpoch,
+        hold_until: Duration,
+        silence: Duration,
+        tick: Duration,
+    ) -> bool {
+        let ticks = silence.min(HOLD_MAX).as_micros() / tick.as_micros().max(1);
+        self.raft
+            .on_support_withdrawn(epoch, hold_until, u32::try_from(ticks).unwrap_or(u32::MAX))
+    }
+
+    /// Forgets the bond of this leader's peer on `store`. Returns whether there was one.
+    pub(crate) fn on_support_lost(&mut self, store: StoreId) -> bool {
+        let peer = self.region.peer_on(store);
+        peer.is_some_and(|peer| self.raft.on_support_lost(peer.id))
+    }
+}

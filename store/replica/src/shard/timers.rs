@@ -1,0 +1,111 @@
+//! The timer wheel, with which a tick visits only the replicas that are due.
+
+use tinykv_raft::GroupId;
+
+use crate::replica::{Pace, Timer};
+
+/// The ticks between two visits of a replica whose pace is [`Pace::Slow`].
+const SLOW_TICKS: u64 = 20;
+
+/// Number of buckets, which cover the current tick and all that can be scheduled.
+const BUCKETS: usize = SLOW_TICKS as usize + 1;
+
+/// The groups that are due at each of the next ticks. An entry counts only if its replica's [`Timer`]
+/// names the same tick, so none is ever searched for or removed early.
+#[derive(Debug, Default)]
+pub(super) struct TimerWheel {
+    /// The number of ticks so far.
+    tick: u64,
+    buckets: [Vec<GroupId>; BUCKETS],
+}
+
+impl TimerWheel {
+    /// Sets a replica's pace, and makes sure that it is visited in time.
+    pub(super) fn schedule(&mut self, group: GroupId, timer: &mut Timer, pace: Pace) {
+        if std::mem::replace(&mut timer.pace, pace) == Pace::Hibernating {
+            timer.last = self.tick;
+        }
+        let due = match pace {
+            Pace::Fast => self.tick + 1,
+            Pace::Slow => (timer.last + SLOW_TICKS).max(self.tick + 1),
+            Pace::Hibernating => return,
+        };
+        if timer.due.is_none_or(|earlier| due < earlier) {
+            timer.due = Some(due);
+            self.buckets[bucket(due)].push(group);
+        }
+    }
+
+    /// Begins the next tick.
+    pub(super) fn advance(&mut self) {
+        self.tick += 1;
+    }
+
+    /// Removes and returns a group that may be due at the current tick.
+    pub(super) fn pop(&mut self) -> Option<GroupId> {
+        self.buckets[bucket(self.tick)].pop()
+    }
+
+    /// Returns the number of ticks since the replica's last one, if it is due now. A replica that has
+    /// slowed down since it was scheduled is scheduled again.
+    pub(super) fn fire(&mut self, group: GroupId, timer: &mut Timer) -> Option<u32> {
+        timer.due.take_if(|due| *due == self.tick)?;
+        let ticks = (self.tick - timer.last).min(SLOW_TICKS);
+        if timer.pace == Pace::Hibernating || (timer.pace == Pace::Slow && ticks < SLOW_TICKS) {
+            self.schedule(group, timer, timer.pace);
+            return None;
+        }
+        timer.last = self.tick;
+        u32::try_from(ticks).ok()
+    }
+
+    /// Returns whether no group is scheduled.
+    pub(super) fn is_empty(&self) -> bool {
+        self.buckets.iter().all(Vec::is_empty)
+    }
+}
+
+fn bucket(tick: u64) -> usize {
+    (tick % BUCKETS as u64) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the ticks at which a replica is visited, if each tick is preceded by a run that leaves
+    /// it at the given pace.
+    fn visits(ticks: u64, pace: impl Fn(u64) -> Pace) -> Vec<u64> {
+        let (mut wheel, mut timer) = (TimerWheel::default(), Timer::default());
+        let mut visits = Vec::new();
+        for tick in 1..=ticks {
+            wheel.schedule(GroupId(1), &mut timer, pace(tick));
+            wheel.advance();
+            while let Some(group) = wheel.pop() {
+                visits.extend(wheel.fire(group, &mut timer).map(|_| tick));
+            }
+        }
+        visits
+    }
+
+    #[test]
+    fn each_pace_has_its_interval() {
+        assert_eq!(visits(3, |_| Pace::Fast), [1, 2, 3]);
+        assert_eq!(visits(65, |_| Pace::Slow), [20, 40, 60]);
+        assert!(visits(65, |_| Pace::Hibernating).is_empty());
+    }
+
+    #[test]
+    fn a_change_of_pace_takes_effect_at_the_next_tick() {
+        let busy_once = |tick| if tick == 7 { Pace::Fast } else { Pace::Slow };
+        assert_eq!(visits(50, busy_once), [7, 27, 47]);
+        let sleeps = |tick| {
+            if (3..30).contains(&tick) {
+                Pace::Hibernating
+            } else {
+                Pace::Fast
+            }
+        };
+        assert_eq!(visits(31, sleeps), [1, 2, 30, 31]);
+    }
+}

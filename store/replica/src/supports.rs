@@ -1,0 +1,71 @@
+//! A shard's view of the support between its store and others.
+
+use std::collections::BTreeMap;
+
+use tinykv_raft::{Message, MessageBody, SupportEpoch};
+
+use crate::region::StoreId;
+use crate::store_support::SupportChange;
+
+/// Ticks for which a store's support stays wanted. Every awake leader is ticked within that time.
+const WANTED_TICKS: u32 = 25;
+
+/// The current epochs, as [`crate::Event::Support`] reported them, and the support that the shard's
+/// leaders want.
+#[derive(Debug, Default)]
+pub(crate) struct Supports {
+    given: BTreeMap<StoreId, SupportEpoch>,
+    received: BTreeMap<StoreId, SupportEpoch>,
+    /// The wanted stores, each with its remaining ticks.
+    wanted: BTreeMap<StoreId, u32>,
+    /// Whether the set of wanted stores changed since it was last reported.
+    is_news: bool,
+}
+
+impl Supports {
+    pub(crate) fn on_change(&mut self, store: StoreId, change: SupportChange) {
+        match change {
+            SupportChange::Given(epoch) => self.given.insert(store, epoch),
+            SupportChange::Withdrawn { .. } => self.given.remove(&store),
+            SupportChange::Received(epoch) => self.received.insert(store, epoch),
+            SupportChange::Lost => self.received.remove(&store),
+        };
+    }
+
+    /// Returns the epoch in which this store supports `store`.
+    pub(crate) fn given(&self, store: StoreId) -> Option<SupportEpoch> {
+        self.given.get(&store).copied()
+    }
+
+    /// Returns the epoch that applies to a message from `store`.
+    pub(crate) fn of(&self, store: StoreId, message: &Message) -> Option<SupportEpoch> {
+        match message.body {
+            MessageBody::Append(_) => self.given(store),
+            MessageBody::AppendReply(_) => self.received.get(&store).copied(),
+            _ => None,
+        }
+    }
+
+    /// Records that an awake leader has a peer on `store`.
+    pub(crate) fn want(&mut self, store: StoreId) {
+        self.is_news |= self.wanted.insert(store, WANTED_TICKS).is_none();
+    }
+
+    pub(crate) fn is_any_wanted(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// Forgets the stores that no leader has wanted recently.
+    pub(crate) fn on_tick(&mut self) {
+        self.wanted.retain(|_, ticks| {
+            *ticks -= 1;
+            self.is_news |= *ticks == 0;
+            *ticks > 0
+        });
+    }
+
+    /// Returns the wanted stores if the set changed since the last call.
+    pub(crate) fn take_news(&mut self) -> Option<Vec<StoreId>> {
+        std::mem::take(&mut self.is_news).then(|| self.wanted.keys().copied().collect())
+    }
+}
