@@ -11,7 +11,7 @@ use tinykv_process::identity::Identity;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{
     AdminAction, AdminRequest, Birth, BusyReason, Command, Doubt, Event, GroupStatus, Outcome,
-    Presence, Proposal, ReadRequest, Refusal, RegionEpoch, StateMachine, StoreId, WaiterId,
+    Presence, Proposal, ReadRequest, Refusal, RegionEpoch, Shard, StateMachine, StoreId, WaiterId,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -229,35 +229,29 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Creates the local peer of a new group (bootstrap). It appears in the directory once its
     /// shard has created it.
     pub fn create(&self, birth: Birth) {
-        let group = birth.state.region.id;
-        self.inner
-            .shards
-            .of(group)
-            .push_notice(Event::Create(birth));
+        self.inner.shards.post(Event::Create(birth));
     }
 
     /// Requests the destruction of a peer that was removed from its group. A newer peer of the same
     /// group is not affected.
     pub fn destroy(&self, group: GroupId, peer: PeerId) {
         let destroy = Event::Destroy { group, peer };
-        self.inner.shards.of(group).push_notice(destroy);
+        self.inner.shards.post(destroy);
     }
 
     /// Declares that peer ids from `first` on were allocated after this process started, so those
     /// peers have never existed here. After log damage, no other new peer is trusted (D6).
     pub fn new_peers_from(&self, first: PeerId) {
-        self.inner.shards.broadcast(|| Event::NewPeersFrom(first));
+        self.inner.shards.post(Event::NewPeersFrom(first));
     }
 
     /// Returns up to `count_max` tombstones of destroyed peers whose group id is greater than
     /// `above`, in ascending order.
     pub async fn tombstones(&self, above: GroupId, count_max: usize) -> Vec<(GroupId, PeerId)> {
         let mut all = Vec::new();
-        for inbox in self.inner.shards.all() {
-            let answer = inbox.query(move |shard| {
-                let first = shard.tombstones(above).take(count_max);
-                first.collect::<Vec<_>>()
-            });
+        let first =
+            move |shard: &Shard<S>| shard.tombstones(above).take(count_max).collect::<Vec<_>>();
+        for answer in self.inner.shards.query_all(first) {
             all.extend(answer.await.unwrap_or_default());
         }
         all.sort_unstable();
@@ -269,7 +263,7 @@ impl<S: StateMachine> NodeHandle<S> {
     /// address the peer again.
     pub fn forget_tombstone(&self, group: GroupId, peer: PeerId) {
         let forget = Event::ForgetTombstone { group, peer };
-        self.inner.shards.of(group).push_notice(forget);
+        self.inner.shards.post(forget);
     }
 
     /// Returns how long the disk has been stalled, or `None` if it is not. A stalled process leads
@@ -285,8 +279,8 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Returns a digest of the local peers and their epochs, or `None` after the node has stopped.
     pub async fn presence(&self) -> Option<Presence> {
         let mut all = Presence::default();
-        for inbox in self.inner.shards.all() {
-            let here = inbox.query(|shard| shard.presence()).await.ok()?;
+        for answer in self.inner.shards.query_all(Shard::presence) {
+            let here = answer.await.ok()?;
             all.0 = all.0.wrapping_add(here.0);
         }
         Some(all)
@@ -310,40 +304,32 @@ impl<S: StateMachine> NodeHandle<S> {
 
     /// Returns the status of a group, or `None` if it has no peer here.
     pub async fn status(&self, group: GroupId) -> Option<GroupStatus> {
-        let inbox = self.inner.shards.of(group);
-        let answer = inbox.query(move |shard| shard.status(group));
-        answer.await.ok().flatten()
+        self.query(group, move |shard| shard.status(group)).await?
     }
 
     /// Returns the statuses of the given groups, skipping those without a local peer. Each shard is
     /// queried once, regardless of the number of groups.
     pub async fn statuses_of(&self, groups: &[GroupId]) -> BTreeMap<GroupId, GroupStatus> {
-        let shards = &self.inner.shards;
-        let mut asked: BTreeMap<usize, Vec<GroupId>> = BTreeMap::new();
-        for group in groups {
-            let shard = shards.number(*group);
-            asked.entry(shard).or_default().push(*group);
+        let groups: Arc<[GroupId]> = groups.into();
+        let local = move |shard: &Shard<S>| {
+            let status = |group: &GroupId| Some((*group, shard.status(*group)?));
+            groups.iter().filter_map(status).collect::<Vec<_>>()
+        };
+        let mut all = BTreeMap::new();
+        for answer in self.inner.shards.query_all(local) {
+            all.extend(answer.await.unwrap_or_default());
         }
-        let mut pictures = BTreeMap::new();
-        for (number, groups) in asked {
-            let answer = shards.all()[number].query(move |shard| {
-                let status = |group| Some((group, shard.status(group)?));
-                groups.into_iter().filter_map(status).collect::<Vec<_>>()
-            });
-            pictures.extend(answer.await.unwrap_or_default());
-        }
-        pictures
+        all
     }
 
     /// Returns the statuses of all groups, ordered by id.
     pub async fn statuses(&self) -> Vec<(GroupId, GroupStatus)> {
         let mut all = Vec::new();
-        for inbox in self.inner.shards.all() {
-            let answer = inbox.query(|shard| {
-                let groups: Vec<GroupId> = shard.groups().collect();
-                let status = |group| Some((group, shard.status(group)?));
-                groups.into_iter().filter_map(status).collect::<Vec<_>>()
-            });
+        let local = |shard: &Shard<S>| {
+            let status = |group| Some((group, shard.status(group)?));
+            shard.groups().filter_map(status).collect::<Vec<_>>()
+        };
+        for answer in self.inner.shards.query_all(local) {
             all.extend(answer.await.unwrap_or_default());
         }
         all.sort_by_key(|(group, _)| *group);
@@ -355,14 +341,14 @@ impl<S: StateMachine> NodeHandle<S> {
     pub async fn query<T: Send + 'static>(
         &self,
         group: GroupId,
-        question: impl FnOnce(&tinykv_replica::Shard<S>) -> T + Send + 'static,
+        question: impl FnOnce(&Shard<S>) -> T + Send + 'static,
     ) -> Option<T> {
-        self.inner.shards.of(group).query(question).await.ok()
+        self.inner.shards.query(group, question).await.ok()
     }
 
     /// Returns the node's statistics.
     pub fn figures(&self) -> NodeFigures {
-        let inboxes = self.inner.shards.all();
+        let inboxes = self.inner.shards.inboxes();
         NodeFigures {
             log_queue_bytes: self.inner.throttle.log_queue_bytes(),
             inbox_dropped: inboxes.iter().map(|inbox| inbox.dropped()).sum(),
@@ -387,8 +373,7 @@ impl<S: StateMachine> NodeHandle<S> {
         let pushed = self
             .inner
             .shards
-            .of(group)
-            .push_request(request(waiter), waiter, reply);
+            .request(group, request(waiter), waiter, reply);
         match pushed {
             Ok(()) => outcome
                 .await

@@ -10,9 +10,8 @@ use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity};
 use tinykv_process::spawn::{Fatal, Tasks, Threads};
 use tinykv_raft::GroupId;
-use tinykv_replica::{
-    Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId, recover_beside,
-};
+use tinykv_replica::divide_recovered;
+use tinykv_replica::{Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -26,6 +25,8 @@ use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::storage::spare_segment::SpareSegment;
 use crate::storage::{Found, Storage};
+use crate::threads::balancer::Balancer;
+use crate::threads::inbox::Inbox;
 use crate::threads::jobs::Jobs;
 use crate::threads::maintenance::{Maintenance, MaintenanceParts};
 use crate::threads::shard_thread::{HibernationCount, ShardThread};
@@ -178,7 +179,7 @@ impl<S: StateMachine> Node<S> {
     /// the threads and answers pending requests.
     pub async fn halt(self) {
         let shards = &self.handle.inner.shards;
-        shards.broadcast(|| Event::Shutdown);
+        shards.post(Event::Shutdown);
         let runtime = self.tasks.runtime().clone();
         let (shard_threads, wal_threads, wal) = (self.shard_threads, self.wal_threads, self.wal);
         let joined = runtime.spawn_blocking(move || {
@@ -207,7 +208,7 @@ impl<S: StateMachine> Node<S> {
         let gone = async {
             while self.leads_groups_of_several() {
                 tokio::select! {
-                    _ = asks.tick() => inner.shards.broadcast(|| Event::EvictLeaders { deadline }),
+                    _ = asks.tick() => inner.shards.post( Event::EvictLeaders { deadline }),
                     changed = changes.changed() => changed.expect("the directory is there"),
                 }
             }
@@ -241,7 +242,7 @@ impl<S: StateMachine> Common<S> {
         let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
         let directory = Arc::<Directory>::default();
         let shards = Arc::new(Shards::new(
-            parts.options.shards,
+            (0..parts.options.shards).map(|_| Inbox::new()).collect(),
             Arc::clone(&throttle),
             Arc::clone(&directory),
         ));
@@ -289,24 +290,19 @@ impl<S: StateMachine> Common<S> {
         threads: &Threads,
     ) -> Result<(), Failure> {
         let shard_map = self.shards.shard_map();
-        for (group, other) in recover_beside(&found.groups, &found.tombstones) {
-            shard_map.set_beside(group, other);
-        }
-        let mut parts_found: BTreeMap<usize, (Vec<_>, Vec<_>)> = BTreeMap::new();
-        for group in found.groups {
-            let part = parts_found.entry(shard_map.of(group.group)).or_default();
-            part.0.push(group);
-        }
-        for tombstone in found.tombstones {
-            let part = parts_found
-                .entry(shard_map.of(tombstone.group))
-                .or_default();
-            part.1.push(tombstone);
-        }
+        let divided = divide_recovered(found.groups, found.tombstones, parts.options.shards);
         let engine = &parts.storage.engine;
         let owners = Arc::<RangeOwners>::default();
         let mut recovered = Vec::new();
-        for number in 0..self.shards.all().len() {
+        for (number, part) in divided.into_iter().enumerate() {
+            let groups = part
+                .0
+                .iter()
+                .map(|it| it.group)
+                .chain(part.1.iter().map(|it| it.group));
+            let away = groups
+                .filter(|group| shard_map.set(*group, number))
+                .collect();
             let factory = Arc::clone(&parts.factory);
             let config = ShardConfig {
                 store: StoreId(self.identity.member_id),
@@ -318,7 +314,7 @@ impl<S: StateMachine> Common<S> {
                 Arc::clone(&owners),
                 config,
                 Box::new(move |group| factory(group)),
-                parts_found.remove(&number).unwrap_or_default(),
+                part,
                 &LsmReader::new(engine.lsm(), &wait_for_shortage),
                 self.env.now(),
             )
@@ -327,17 +323,15 @@ impl<S: StateMachine> Common<S> {
             for change in &effects.region_changes {
                 self.directory.apply(change);
             }
-            recovered.push((shard, effects));
+            recovered.push((shard, effects, Balancer::new(away, self.env.now())));
         }
         // Start the threads only now: no shard may claim keys until all owned ranges are known.
-        for (number, (shard, recovered)) in recovered.into_iter().enumerate() {
-            let inbox = &self.shards.all()[number];
+        for (number, (shard, recovered, balancer)) in recovered.into_iter().enumerate() {
             let tick = parts.shard.tick;
             let thread = ShardThread {
                 number,
-                shard_map: Arc::clone(shard_map),
                 shard,
-                inbox: Arc::clone(inbox),
+                balancer,
                 shards: Arc::clone(&self.shards),
                 waiters: Waiters::new(),
                 engine: engine.clone(),
@@ -353,7 +347,7 @@ impl<S: StateMachine> Common<S> {
                     engine: engine.clone(),
                     files: found.files.clone(),
                     snapshots: snapshots.clone(),
-                    inbox: Arc::clone(inbox),
+                    shards: Arc::clone(&self.shards),
                     directory: Arc::clone(&self.directory),
                     checksums: Arc::clone(&self.checksums),
                     fatal_errors: self.fatal_errors.clone(),
@@ -378,10 +372,7 @@ impl<S: StateMachine> Common<S> {
             self.pool.clone(),
             S::ranges,
             move || !throttle.is_out_of_space(),
-            move |snapshot| {
-                let inbox = shards.of(snapshot.message.group);
-                inbox.push_notice(Event::SnapshotReceived(Box::new(snapshot)));
-            },
+            move |snapshot| shards.post(Event::SnapshotReceived(Box::new(snapshot))),
         )
     }
 

@@ -65,6 +65,11 @@ impl Persistence {
         self.in_progress.is_empty()
     }
 
+    /// Returns the last Ready whose write is in flight.
+    pub(crate) fn last_in_progress(&self) -> Option<ReadyNumber> {
+        self.in_progress.back().map(|write| write.number)
+    }
+
     pub(crate) fn next_number(&mut self) -> ReadyNumber {
         self.last_number.0 += 1;
         self.last_number

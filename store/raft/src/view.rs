@@ -5,6 +5,7 @@ use std::time::Duration;
 use tinykv_mutants::{Mutant, planted};
 
 use crate::raft::{Raft, RoleState};
+use crate::ready::ReadyNumber;
 use crate::status::{Lease, PeerStatus, Role, Status};
 use crate::types::{Configuration, EntryId, LogIndex, PeerId, Term};
 
@@ -121,6 +122,11 @@ impl Raft {
     /// Returns the last index that is durable in this peer's log.
     pub fn durable(&self) -> LogIndex {
         self.persistence.durable()
+    }
+
+    /// Returns the last Ready whose write has not been reported as durable.
+    pub fn unpersisted(&self) -> Option<ReadyNumber> {
+        self.persistence.last_in_progress()
     }
 
     /// Returns the applied index.

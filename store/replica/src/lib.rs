@@ -156,10 +156,12 @@ mod outcome;
 mod region;
 mod split;
 
+mod balance;
 mod config;
 mod effect;
 mod effects;
 mod event;
+mod event_routing;
 mod lsm_reader;
 mod machine;
 mod presence;
@@ -179,6 +181,7 @@ mod tombstone;
 // Not behind a feature, because enabling it for tests would recompile every dependent crate.
 pub mod testing;
 
+pub use balance::{home_shard, plan_moves};
 pub use codec::{Decoder, Encoder, FormatError};
 pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;
@@ -211,7 +214,8 @@ pub use region::{
 };
 pub use replica::{GroupStatus, Replica, continue_without};
 pub use shard::{
-    Factory, RecoverError, RecoveredReplica, RecoveredTombstone, Shard, recover_beside,
+    Factory, Handover, RecoverError, RecoveredReplica, RecoveredShard, RecoveredTombstone, Shard,
+    divide_recovered,
 };
 pub use split::SplitIds;
 pub use store_liveness::{Heartbeat, LivenessChanges, LivenessConfig, StoreLiveness};

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tinykv_raft::GroupId;
+use tinykv_raft::{GroupId, PeerId};
 
 use crate::region::RoutingRange;
 
@@ -16,6 +16,9 @@ use crate::region::RoutingRange;
 #[derive(Debug, Default)]
 pub struct RangeOwners {
     holdings: Mutex<BTreeMap<GroupId, RoutingRange>>,
+    /// The newest destroyed peer of each group that has a tombstone. A group can be created on
+    /// another shard than the one with its tombstone.
+    destroyed: Mutex<BTreeMap<GroupId, PeerId>>,
 }
 
 impl RangeOwners {
@@ -97,10 +100,30 @@ impl RangeOwners {
         self.lock().remove(&group);
     }
 
-    /// Locks the map. Poisoning is ignored, because a panic cannot leave the map inconsistent.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, RoutingRange>> {
-        self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Records that a peer and all older ones of its group must not be created again.
+    pub(crate) fn on_destroyed(&self, group: GroupId, peer: PeerId) {
+        let mut destroyed = lock(&self.destroyed);
+        let newest = destroyed.entry(group).or_insert(peer);
+        *newest = peer.max(*newest);
     }
+
+    /// Returns whether a shard has a tombstone for this peer or a newer one.
+    pub(crate) fn is_destroyed(&self, group: GroupId, peer: PeerId) -> bool {
+        lock(&self.destroyed).get(&group) >= Some(&peer)
+    }
+
+    pub(crate) fn forget_destroyed(&self, group: GroupId) {
+        lock(&self.destroyed).remove(&group);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, RoutingRange>> {
+        lock(&self.holdings)
+    }
+}
+
+/// Locks a map. Poisoning is ignored, because a panic cannot leave the map inconsistent.
+fn lock<T>(map: &Mutex<T>) -> MutexGuard<'_, T> {
+    map.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod lifecycle;
 mod log;
 mod membership;
 mod merging;
+mod moving;
 mod proposals;
 mod ready;
 mod receiving;

@@ -1,6 +1,7 @@
 //! A shard: a set of groups owned by one thread.
 
 mod creation;
+mod handover;
 mod hibernation;
 mod merging;
 mod placing;
@@ -17,19 +18,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_raft::Ready;
-use tinykv_raft::{GroupId, LeaderPriority, PeerId};
+use tinykv_raft::{GroupId, LeaderPriority, PeerId, Ready};
 
 use crate::config::ShardConfig;
 use crate::effects::{Effects, PersistToken, RegionChange};
 use crate::event::Event;
-use crate::machine::Write;
-use crate::machine::{Reader, StateMachine};
+use crate::machine::{Reader, StateMachine, Write};
 use crate::presence::Presence;
 use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
-use crate::replica::Life;
-use crate::replica::{GroupStatus, Replica};
+use crate::replica::{GroupStatus, Life, Replica};
 use crate::run::{Awaiting, Run};
 use crate::stall::StallDetector;
 use crate::store_support::HOLD_MAX;
@@ -40,7 +38,8 @@ use self::hibernation::Sleepers;
 use self::replicas::{Handle, Replicas};
 use self::timers::TimerWheel;
 
-pub use self::placing::recover_beside;
+pub use self::handover::Handover;
+pub use self::placing::{RecoveredShard, divide_recovered};
 pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
 
 /// Creates a group's state machine when its local peer is created or recovered.
@@ -63,6 +62,8 @@ pub struct Shard<S: StateMachine> {
     children: BTreeMap<GroupId, BTreeSet<GroupId>>,
     /// The children activated by a split that the last run applied.
     newly_awake: BTreeSet<GroupId>,
+    /// The groups that were taken over from other shards since the last run.
+    arrivals: Vec<GroupId>,
     /// Tombstones whose parents have yet to apply the split.
     tombstones_awaiting_split: BTreeSet<GroupId>,
     sleepers: Sleepers,
@@ -75,6 +76,8 @@ pub struct Shard<S: StateMachine> {
     /// The priority set by the shell. `config` holds the effective one.
     wanted_priority: LeaderPriority,
     stall: StallDetector,
+    /// Whether another shard has found the disk stalled.
+    is_store_stalled: bool,
     /// The key ranges held by all groups of the store.
     range_owners: Arc<RangeOwners>,
     /// The lowest peer id that is known to be new ([`Event::NewPeersFrom`]).
@@ -133,6 +136,8 @@ impl<S: StateMachine> Shard<S> {
             },
             children: BTreeMap::new(),
             newly_awake: BTreeSet::new(),
+            arrivals: Vec::new(),
+            is_store_stalled: false,
             tombstones_awaiting_split: BTreeSet::new(),
             sleepers: Sleepers::default(),
             timers: TimerWheel::default(),
@@ -204,6 +209,7 @@ impl<S: StateMachine> Shard<S> {
             self.spread_priority(&run);
         }
         self.after_splits(&mut run);
+        self.after_moves(&mut run);
         for event in inbox.drain(..) {
             self.dispatch(event, &mut run);
             self.check_lives();
@@ -407,8 +413,14 @@ impl<S: StateMachine> Shard<S> {
             if record.leftover.is_none() {
                 self.range_owners.release(group);
             }
-            self.tombstones.insert(group, Tombstone::recording(record));
+            self.insert_tombstone(group, Tombstone::recording(record));
         }
+    }
+
+    fn insert_tombstone(&mut self, group: GroupId, tombstone: Tombstone) {
+        self.range_owners
+            .on_destroyed(group, tombstone.record.peer.id);
+        self.tombstones.insert(group, tombstone);
     }
 
     /// Updates range ownership before any effect of this run becomes visible.

@@ -248,6 +248,8 @@ pub enum Mutant {
     SupportFromReceiveTime,
     /// Support keeps renewing a parent's lease while its split is proposed.
     SupportedLeaseKeptInSplit,
+    /// A replica that moves to another shard takes its unfinished writes for durable.
+    MovedWriteTrusted,
 }
 
 impl Mutant {
@@ -359,6 +361,7 @@ impl Mutant {
         Mutant::BondKeptAfterTransfer,
         Mutant::SupportFromReceiveTime,
         Mutant::SupportedLeaseKeptInSplit,
+        Mutant::MovedWriteTrusted,
     ];
 
     /// Returns the mutant with this name, ignoring case.
@@ -467,6 +470,7 @@ impl Mutant {
             Mutant::BondKeptAfterTransfer => "C7, R12",
             Mutant::SupportFromReceiveTime => "C7",
             Mutant::SupportedLeaseKeptInSplit => "M4",
+            Mutant::MovedWriteTrusted => "D1, R6",
         }
     }
 }

@@ -110,7 +110,8 @@ impl AdminCall {
 
 /// Properties of the network and the machines that can be disabled in addition to the scheduled
 /// faults.
-const STANDING: [&str; 11] = [
+const STANDING: [&str; 12] = [
+    "shards",
     "support",
     "loss",
     "double",

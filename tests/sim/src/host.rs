@@ -10,6 +10,7 @@ mod computer;
 mod log;
 mod outside;
 mod recovery;
+mod shards;
 mod snapshot;
 mod work;
 
@@ -28,11 +29,10 @@ use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::{Destination, Roster};
 use tinykv_placement::core::MemberResolver;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
-use tinykv_replica::LeaseCell;
 use tinykv_replica::{
-    Destroy, EntryFetch, Event, Factory, LogWrite, LsmReader, Outcome, RegionEpoch, RegionState,
-    Shard, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness, ValueFetch,
-    WaiterId,
+    Destroy, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome, PersistToken,
+    RegionEpoch, RegionState, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness,
+    ValueFetch, WaiterId,
 };
 use tinykv_wal::{Wal, WalError, WalOptions};
 
@@ -44,6 +44,7 @@ use super::store::FIRST_STORE;
 
 pub(super) use clock::Clock;
 pub(super) use computer::Computer;
+pub(super) use shards::Shards;
 
 /// Delay between an event's arrival in the inbox and the shard run that processes it.
 const RUN_DELAY: Duration = Duration::from_micros(20);
@@ -66,6 +67,8 @@ pub(super) struct Host<S: StateMachine> {
     /// One in this many lease renewals is withheld from readers, which must then ask the shard; 0
     /// disables this.
     pub(super) withholds_one_in: u64,
+    /// The number of shards.
+    pub(super) shard_count: usize,
     /// The true time from which the cluster version allows support, if it ever does.
     pub(super) supports_from: Option<Duration>,
     /// The highest version that each region has reached on this host, including versions lost in a
@@ -82,15 +85,12 @@ pub(super) struct Running<S: StateMachine> {
     pub(super) is_new: bool,
     pub(super) engine: Engine,
     wal: Wal,
-    pub(super) shard: Shard<S>,
-    inbox: Vec<Event>,
-    /// Whether a shard run is scheduled.
-    run_scheduled: bool,
+    pub(super) shards: Shards<S>,
     next_waiter: u64,
-    /// Log writes that are waiting for the sync in progress.
-    wal_queue: Vec<LogWrite>,
+    /// Log writes that are waiting for the sync in progress, each with its shard.
+    wal_queue: Vec<(usize, LogWrite)>,
     /// Log writes covered by the sync in progress.
-    wal_syncing: Option<Vec<LogWrite>>,
+    wal_syncing: Option<Vec<(usize, LogWrite)>>,
     /// Whether log maintenance must run as soon as the sync in progress completes.
     is_maintenance_due: bool,
     /// The time at which the latest sync notification reaches the shard.
@@ -158,8 +158,10 @@ pub(super) enum HostError {
 /// A unit of work for a process.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// The shard processes its inbox.
-    Run,
+    /// The shard with this number processes its inbox.
+    Run(usize),
+    /// A delayed notice of a sync reaches the shard with this number.
+    Persisted(usize, PersistToken),
     Tick,
     /// The background threads poll for work.
     Maintenance,
@@ -223,6 +225,7 @@ impl<S: StateMachine> Host<S> {
             options: options(random),
             config,
             withholds_one_in: 0,
+            shard_count: 1,
             supports_from: None,
             versions: BTreeMap::new(),
             resolver: None,
@@ -264,7 +267,7 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn start(
         &mut self,
         context: &mut Context,
-        factory: Factory<S>,
+        factory: impl Fn() -> Factory<S>,
     ) -> Result<(), HostError> {
         self.life += 1;
         self.config.seed = self
@@ -293,7 +296,9 @@ impl<S: StateMachine> Host<S> {
         let first = Duration::from_millis(context.random.below(50));
         context.after(first, self.id, self.life, Work::Tick);
         context.after(first, self.id, self.life, Work::Maintenance);
-        self.execute(context, effects)?;
+        for (number, effects) in effects.into_iter().enumerate() {
+            self.execute(context, number, effects)?;
+        }
         // Recovery has recorded any damage.
         self.computer.hurt = None;
         Ok(())
@@ -353,10 +358,10 @@ impl<S: StateMachine> Host<S> {
             return Vec::new();
         };
         let is_damaged = |group: &GroupId| {
-            let status = running.shard.status(*group);
+            let status = running.shards.status(*group);
             status.is_some_and(|status| status.damaged)
         };
-        let groups = running.shard.groups().filter(is_damaged);
+        let groups = running.shards.groups().filter(is_damaged);
         groups.map(|group| group.0).collect()
     }
 

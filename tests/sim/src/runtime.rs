@@ -111,7 +111,7 @@ impl<S: StateMachine> Runtime<S> {
             }
             Syscall::Look(look) => {
                 if let Some(running) = &host.running {
-                    look(&running.shard);
+                    look(&running.shards);
                 }
             }
             Syscall::Request(event, done) => {

@@ -212,10 +212,10 @@ impl Store {
             return;
         };
         let version_here = |other| {
-            let status = running.shard.status(other)?;
+            let status = running.shards.status(other)?;
             Some(status.state.map_or(0, |state| state.region.epoch.version))
         };
-        if let Some(status) = running.shard.status(group)
+        if let Some(status) = running.shards.status(group)
             && is_orphan(group, &status, known, version_here)
         {
             let peer = status.peer.id;
@@ -250,7 +250,7 @@ impl Process for Store {
         self.shortage = shortage();
         self.reset_collection();
         self.host
-            .start(context, Box::new(|_| Watched(StoreMachine)))?;
+            .start(context, || Box::new(|_| Watched(StoreMachine)))?;
         let running = self.host.running.as_ref();
         self.life =
             running.map(|it| Life::new(&self.host, it, &self.env, &self.link, &context.backups));

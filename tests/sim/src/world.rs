@@ -108,6 +108,9 @@ impl World {
                 }
                 let contacts = Contacts::new(member_ids.clone());
                 host.withholds_one_in = size.withholds_one_in;
+                if setup.allows("shards") {
+                    host.shard_count = size.shards;
+                }
                 host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
                 Store::new(host, contacts)
             })

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use tinykv_raft::GroupId;
+use tinykv_replica::Handover;
 use tinykv_replica::{Event, PeerMessage, Shard, StateMachine, WaiterId};
 use tokio::sync::oneshot;
 
@@ -32,6 +34,17 @@ pub(crate) enum Item<S: StateMachine> {
     Request(Event, WaiterId, Reply<S::Reply>),
     /// A read-only query about the shard's groups.
     Query(Question<S>),
+    /// A group from another shard, with the channels of its pending requests.
+    Handover(Box<Handover<S>>, Vec<(WaiterId, Reply<S::Reply>)>),
+}
+
+impl<S: StateMachine> Item<S> {
+    fn event(&self) -> Option<&Event> {
+        match self {
+            Item::Event(event) | Item::Request(event, ..) => Some(event),
+            Item::Query(_) | Item::Handover(..) => None,
+        }
+    }
 }
 
 /// A query that runs on the shard's thread.
@@ -122,6 +135,34 @@ impl<S: StateMachine> Inbox<S> {
         drop(waiting);
         self.wake.notify_one();
         Ok(())
+    }
+
+    /// Returns whether a group that leaves the shard now would miss nothing that is queued.
+    pub(crate) fn allows_move(&self) -> bool {
+        let waiting = self.waiting.lock();
+        waiting
+            .items
+            .iter()
+            .all(|item| item.event().is_some_and(|it| !it.prevents_move()))
+    }
+
+    /// Removes and returns the queued events of a group, in order.
+    pub(crate) fn take_group(&self, group: GroupId) -> Vec<Item<S>> {
+        let is_its = |item: &mut Item<S>| item.event().and_then(Event::group) == Some(group);
+        let Waiting {
+            items, gathered, ..
+        } = &mut *self.waiting.lock();
+        let gathered = gathered.iter_mut().flat_map(|it| it.extract_if(.., is_its));
+        items.extract_if(.., is_its).chain(gathered).collect()
+    }
+
+    /// Delivers items that were already admitted by another inbox.
+    pub(crate) fn push_all(&self, items: Vec<Item<S>>) {
+        items.into_iter().for_each(|item| self.push(item));
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.waiting.lock().closed
     }
 
     /// Delivers a notice. It is discarded if the shard's thread has stopped.

@@ -17,24 +17,24 @@ use tinykv_replica::{
     SnapshotSend, StateMachine, ValueFetch,
 };
 
-use super::inbox::Inbox;
 use crate::pool::{Pool, Turn};
 use crate::regions::checksum::{Checksums, NotSummed, Summing};
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, is_resource_shortage};
 use crate::storage::install::{self, Ingestion};
+use crate::threads::shards::Shards;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
 /// Number of attempts after which an error other than a lack of resources counts as permanent.
 const TURNS_MAX: u32 = 50;
 
-/// The job launcher of one shard. Results are delivered to the shard's inbox.
+/// The job launcher of one shard. Each result goes to the shard that owns its group by then.
 pub(crate) struct Jobs<S: StateMachine> {
     pub(crate) pool: Pool,
     pub(crate) engine: Engine,
     pub(crate) files: SnapshotFiles,
     pub(crate) snapshots: SnapshotSender,
-    pub(crate) inbox: Arc<Inbox<S>>,
+    pub(crate) shards: Arc<Shards<S>>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) fatal_errors: FatalErrors,
@@ -43,7 +43,7 @@ pub(crate) struct Jobs<S: StateMachine> {
 impl<S: StateMachine> Jobs<S> {
     pub(crate) fn fetch_entries(&self, request: EntryFetch) {
         let log = self.engine.log_reader();
-        let inbox = Arc::clone(&self.inbox);
+        let shards = Arc::clone(&self.shards);
         self.pool.push_patient(Box::new(move || {
             let fetch = &request.fetch;
             let entries = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
@@ -53,21 +53,21 @@ impl<S: StateMachine> Jobs<S> {
                 Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
                 other => other.map_err(read_error),
             };
-            inbox.push_notice(Event::EntriesFetched { request, entries });
+            shards.post(Event::EntriesFetched { request, entries });
             Turn::Done
         }));
     }
 
     pub(crate) fn fetch_values(&self, fetch: ValueFetch) {
         let snapshot = self.engine.lsm().snapshot();
-        let inbox = Arc::clone(&self.inbox);
+        let shards = Arc::clone(&self.shards);
         self.pool.push_patient(Box::new(move || {
             let values = match snapshot.multi_get(&fetch.keys) {
                 Err(LsmError::Io { source }) if is_shortage(&source) => return Turn::Again,
                 other => other.map_err(read_error),
             };
             let values = values.map(|values| fetch.keys.iter().cloned().zip(values).collect());
-            inbox.push_notice(Event::ValuesFetched {
+            shards.post(Event::ValuesFetched {
                 group: fetch.group,
                 entry: fetch.entry,
                 values,
@@ -88,11 +88,11 @@ impl<S: StateMachine> Jobs<S> {
 
     pub(crate) fn send_snapshot(&self, send: SnapshotSend) {
         let view = self.engine.lsm().snapshot();
-        let inbox = Arc::clone(&self.inbox);
+        let shards = Arc::clone(&self.shards);
         let (group, to) = (send.message.group, send.message.to.id);
         self.engine.keep_log(group, send.metadata.last.index);
         self.snapshots.start(send, view, move |delivered| {
-            inbox.push_notice(Event::SnapshotSent {
+            shards.post(Event::SnapshotSent {
                 group,
                 to,
                 delivered,
@@ -128,7 +128,7 @@ impl<S: StateMachine> Jobs<S> {
         let engine = self.engine.clone();
         let files = self.files.clone();
         let directory = Arc::clone(&self.directory);
-        let inbox = Arc::clone(&self.inbox);
+        let shards = Arc::clone(&self.shards);
         let fatal_errors = self.fatal_errors.clone();
         let mut patience = Patience::default();
         self.pool.push_patient(Box::new(move || {
@@ -145,7 +145,7 @@ impl<S: StateMachine> Jobs<S> {
                     }
                 },
             };
-            inbox.push_notice(Event::SnapshotInstalled {
+            shards.post(Event::SnapshotInstalled {
                 group,
                 peer,
                 snapshot,
@@ -179,13 +179,13 @@ impl<S: StateMachine> Jobs<S> {
 
     pub(crate) fn destroy(&self, destroy: Destroy) {
         let engine = self.engine.clone();
-        let inbox = Arc::clone(&self.inbox);
+        let shards = Arc::clone(&self.shards);
         let state_key = S::state_key(destroy.group);
         let fatal_errors = self.fatal_errors.clone();
         let mut patience = Patience::default();
         self.pool.push_patient(Box::new(move || {
             match install::destroy(&engine, &destroy, state_key.clone()) {
-                Ok(()) => inbox.push_notice(Event::Destroyed {
+                Ok(()) => shards.post(Event::Destroyed {
                     group: destroy.group,
                     peer: destroy.peer,
                 }),

@@ -124,10 +124,10 @@ impl Maintenance {
             let mut shortage = Shortage::default();
             while !report_shutdown.wait(REPORT_INTERVAL) {
                 let moved = reporter.report();
-                shards.flushed(&moved);
+                shards.post(Event::Flushed(moved));
                 let now = env.now();
                 if let Some(leader_priority) = shortage.look(throttle.has_space(), now) {
-                    shards.broadcast(|| Event::SetLeaderPriority(leader_priority));
+                    shards.post(Event::SetLeaderPriority(leader_priority));
                 }
                 throttle.set_shortage(shortage.is_short(), shortage.is_lasting(now));
                 reporter.rest();

@@ -1,5 +1,6 @@
 //! The state of a shard's thread and disk, for other threads to read.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use crate::metrics::moment::Moment;
@@ -8,13 +9,15 @@ use crate::metrics::moment::Moment;
 /// active groups elect other leaders.
 const RUN_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The health of one shard. Only the shard's thread writes it.
+/// The health of one shard, as its thread publishes it.
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
     /// The start time of the run in progress.
     pub(crate) running_since: Moment,
     /// See [`tinykv_replica::Shard::stalled_since`].
     pub(crate) stalled_since: Moment,
+    /// Events per second, as last measured. Other shards add the groups that they pass to this one.
+    pub(crate) load: AtomicU64,
 }
 
 impl ShardHealth {

@@ -1,18 +1,19 @@
 //! The assignment of Raft groups to shards.
 //!
-//! By default a group's id determines its shard. A region created by a split starts on its parent's
-//! shard and stays there until the process exits. After a restart its id determines its shard
-//! again, unless the parent has to replay the split and needs the child on the same shard.
+//! A group is on its [home shard](home_shard) unless it is listed here: a child that a split has just
+//! created on its parent's shard, or a group that was moved to even out the load. The list is not
+//! stored.
 
 use dashmap::DashMap;
 use tinykv_raft::GroupId;
+use tinykv_replica::home_shard;
 
 /// The mapping from each group of a process to its shard.
 #[derive(Debug)]
 pub(crate) struct ShardMap {
     count: usize,
-    /// Groups that are not on their default shard. An entry outlives its peer, because the
-    /// tombstone stays on that shard.
+    /// Groups that are not on their home shard. An entry outlives its peer, because the tombstone
+    /// stays on that shard.
     elsewhere: DashMap<GroupId, usize>,
 }
 
@@ -26,29 +27,28 @@ impl ShardMap {
 
     /// Returns the number of the shard that owns a group.
     pub(crate) fn of(&self, group: GroupId) -> usize {
+        if self.count == 1 {
+            return 0;
+        }
         let elsewhere = self.elsewhere.get(&group);
-        elsewhere.map_or(self.by_id(group), |shard| *shard)
+        elsewhere.map_or_else(|| self.home(group), |shard| *shard)
     }
 
-    pub(crate) fn set(&self, group: GroupId, shard: usize) {
+    /// Assigns a group to a shard. Returns whether it was assigned to another one before.
+    pub(crate) fn set(&self, group: GroupId, shard: usize) -> bool {
         if self.of(group) == shard {
-            return;
+            return false;
         }
-        if self.by_id(group) == shard {
+        if self.home(group) == shard {
             self.elsewhere.remove(&group);
         } else {
             self.elsewhere.insert(group, shard);
         }
+        true
     }
 
-    /// Assigns a recovered group to the default shard of `other`.
-    pub(crate) fn set_beside(&self, group: GroupId, other: GroupId) {
-        self.set(group, self.by_id(other));
-    }
-
-    fn by_id(&self, group: GroupId) -> usize {
-        let number = group.0 % self.count as u64;
-        usize::try_from(number).expect("below the number of shards")
+    pub(crate) fn home(&self, group: GroupId) -> usize {
+        home_shard(group, self.count)
     }
 }
 
@@ -57,14 +57,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_live_with_their_parents() {
-        let shard_map = ShardMap::new(2);
-        let (even, odd) = (GroupId(4), GroupId(7));
-        assert_eq!((shard_map.of(even), shard_map.of(odd)), (0, 1));
-        shard_map.set(odd, 0);
-        assert_eq!((shard_map.of(even), shard_map.of(odd)), (0, 0));
-        shard_map.set(odd, 1);
-        assert_eq!(shard_map.of(odd), 1);
+    fn only_groups_away_from_home_are_listed() {
+        let (shard_map, group) = (ShardMap::new(2), GroupId(7));
+        let home = shard_map.of(group);
+        assert!(!shard_map.set(group, home));
+        assert!(shard_map.set(group, 1 - home));
+        assert_eq!(shard_map.of(group), 1 - home);
+        assert!(shard_map.set(group, home));
         assert!(shard_map.elsewhere.is_empty());
     }
 }

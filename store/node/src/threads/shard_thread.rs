@@ -13,12 +13,12 @@ use tinykv_raft::{GroupId, StepError};
 use tinykv_replica::{
     DropReason, Effect, Effects, Event, LsmReader, Refusal, RegionChange, Shard, StateMachine,
 };
+use tinykv_replica::{Handover, WaiterId};
 use tokio::sync::watch;
 
 use super::inbox::{Inbox, Item};
 use super::jobs::Jobs;
 use super::shard_health::ShardHealth;
-use super::shard_map::ShardMap;
 use super::shards::Shards;
 use super::waiters::{Waiters, refuse};
 use super::wal_queue::WalQueue;
@@ -27,14 +27,19 @@ use crate::metrics::NodeMetrics;
 use crate::pool::PoolWatch;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
+use crate::threads::balancer::Balancer;
+use crate::threads::waiters::Reply;
 use crate::transport::Transport;
+
+/// The tick interval while all groups of the shard hibernate.
+const IDLE_TICK: Duration = Duration::from_millis(200);
 
 /// The state of a shard's thread.
 pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) number: usize,
-    pub(crate) shard_map: Arc<ShardMap>,
+
     pub(crate) shard: Shard<S>,
-    pub(crate) inbox: Arc<Inbox<S>>,
+    pub(crate) balancer: Balancer,
     /// All shards of the process, this one included.
     pub(crate) shards: Arc<Shards<S>>,
     pub(crate) waiters: Waiters<S::Reply>,
@@ -86,9 +91,11 @@ impl<S: StateMachine> ShardThread<S> {
         if self.execute(recovered).is_ok() {
             self.work();
         }
-        for item in self.inbox.close() {
-            if let Item::Request(_, _, reply) = item {
-                refuse(reply, Refusal::ShuttingDown);
+        for item in self.inbox().close() {
+            match item {
+                Item::Request(_, _, reply) => refuse(reply, Refusal::ShuttingDown),
+                Item::Handover(handover, replies) => self.take_over(*handover, replies),
+                Item::Event(_) | Item::Query(_) => {}
             }
         }
         self.waiters.abandon();
@@ -98,13 +105,12 @@ impl<S: StateMachine> ShardThread<S> {
     }
 
     fn work(&mut self) {
-        let mut ticked = self.env.now();
+        let (mut ticked, mut events) = (self.env.now(), Vec::new());
         let mut stopping = false;
         while !stopping {
-            let due = ticked + self.tick;
-            let items = self.inbox.take(due.saturating_sub(self.env.now()));
-            let mut events = Vec::with_capacity(items.len() + 1);
-            for item in items {
+            let due = ticked + self.tick_interval();
+            let mut must_run = false;
+            for item in self.inbox().take(due.saturating_sub(self.env.now())) {
                 match item {
                     Item::Event(event) => {
                         stopping |= matches!(event, Event::Shutdown);
@@ -115,43 +121,85 @@ impl<S: StateMachine> ShardThread<S> {
                         events.push(event);
                     }
                     Item::Query(question) => question(&self.shard),
+                    Item::Handover(handover, replies) => {
+                        self.take_over(*handover, replies);
+                        must_run = true;
+                    }
                 }
             }
             let now = self.env.now();
-            if now >= due {
+            let is_tick = now >= due;
+            if is_tick {
                 // After a process pause, one tick replaces all missed ticks. Otherwise peers would
                 // start elections before reading the messages that arrived meanwhile.
                 ticked = now;
-                self.inbox.release();
-                events.push(Event::Tick);
-                if self.pool_watch.is_stuck(&self.jobs.pool, now) {
-                    events.push(Event::PoolStuck);
-                }
-                if self.number == 0 {
-                    self.transport.tick();
-                }
+                self.tick(&mut events, now);
             }
-            if events.is_empty() {
-                continue;
-            }
-            events
-                .iter()
-                .for_each(|event| self.directory.timeline().on_event(event, now));
-            self.shard.set_observe_writes(self.hooks.wants_writes());
-            if self.hooks.uses_support() {
-                self.shard.set_uses_support();
-            }
-            self.health().running_since.set(Some(now));
-            let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
-            let effects = self.shard.run_once(&mut events, now, &reader);
-            if self.execute(effects).is_err() {
+            if (must_run || !events.is_empty()) && self.run_once(&mut events, now).is_err() {
                 return;
             }
-            self.health().running_since.set(None);
-            self.publish_stall(now);
-            let taken = self.env.now().saturating_sub(now);
-            self.metrics.shard_run_seconds.observe(taken.as_secs_f64());
+            if is_tick {
+                let (shard, waiters) = (&mut self.shard, &mut self.waiters);
+                self.balancer
+                    .on_tick((&self.shards, self.number), shard, waiters, now);
+            }
         }
+    }
+
+    fn tick_interval(&self) -> Duration {
+        match self.shard.is_idle() && (self.number > 0 || self.transport.is_idle()) {
+            true => self.tick.max(IDLE_TICK),
+            false => self.tick,
+        }
+    }
+
+    fn tick(&mut self, events: &mut Vec<Event>, now: Duration) {
+        self.inbox().release();
+        events.push(Event::Tick);
+        if self.pool_watch.is_stuck(&self.jobs.pool, now) {
+            events.push(Event::PoolStuck);
+        }
+        if self.number == 0 {
+            self.transport.tick();
+        }
+        let mut others = self
+            .shards
+            .health()
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| *number != self.number);
+        self.shard
+            .set_store_stalled(others.any(|(_, it)| it.stalled_since.age(now).is_some()));
+    }
+
+    fn run_once(&mut self, events: &mut Vec<Event>, now: Duration) -> Result<(), Stopped> {
+        events
+            .iter()
+            .for_each(|event| self.directory.timeline().on_event(event, now));
+        self.shard.set_observe_writes(self.hooks.wants_writes());
+        if self.hooks.uses_support() {
+            self.shard.set_uses_support();
+        }
+        self.health().running_since.set(Some(now));
+        let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
+        let effects = self.shard.run_once(events, now, &reader);
+        self.execute(effects)?;
+        self.health().running_since.set(None);
+        self.publish_stall(now);
+        let taken = self.env.now().saturating_sub(now);
+        self.metrics.shard_run_seconds.observe(taken.as_secs_f64());
+        Ok(())
+    }
+
+    fn take_over(&mut self, handover: Handover<S>, replies: Vec<(WaiterId, Reply<S::Reply>)>) {
+        for (waiter, reply) in replies {
+            self.waiters.insert(waiter, reply);
+        }
+        self.shard.take_over(handover);
+    }
+
+    fn inbox(&self) -> &Inbox<S> {
+        &self.shards.inboxes()[self.number]
     }
 
     fn health(&self) -> &ShardHealth {
@@ -186,7 +234,11 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::VoidLease(group) => {
                 self.directory.void_lease(group);
             }
-            Effect::Route(group) => self.shard_map.set(group, self.number),
+            Effect::Route(group) => {
+                if self.shards.shard_map().set(group, self.number) {
+                    self.balancer.on_child(group);
+                }
+            }
             Effect::CountDropped(dropped) => {
                 self.metrics.unprocessed(reason(&dropped.reason)).inc();
                 tracing::debug!(?dropped, "a message was not processed");
@@ -215,12 +267,12 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::Reply(waiter, outcome) => self.waiters.answer(waiter, outcome),
             Effect::GrantLease(lease) => {
                 if self.lease_reads && self.directory.grant_lease(&lease) {
-                    self.inbox.push_notice(Event::ReadInLease(lease.group));
+                    self.inbox().push_notice(Event::ReadInLease(lease.group));
                 }
             }
             Effect::Observe(observed) => self.hooks.observed(&observed),
             Effect::Persist(write) => {
-                self.inbox.gather();
+                self.inbox().gather();
                 self.wal.push(self.number, write);
             }
             Effect::FetchEntries(fetch) => self.jobs.fetch_entries(fetch),
@@ -232,10 +284,7 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::Discard(handle) => self.jobs.discard(handle),
             Effect::Destroy(destroy) => self.jobs.destroy(destroy),
             Effect::Flush => self.jobs.flush(),
-            Effect::Post(message) => {
-                let inbox = self.shards.of(message.to);
-                inbox.push_notice(Event::Local(message));
-            }
+            Effect::Post(message) => self.shards.post(Event::Local(message)),
             Effect::Watch(stores) => self.transport.need(self.number, stores),
             Effect::WantSupport(stores) => self.transport.want_support(self.number, stores),
             Effect::Withdraw(epoch) => self.transport.withdraw(epoch),

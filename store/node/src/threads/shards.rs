@@ -1,62 +1,63 @@
-//! The inboxes of all shards, and the routing of groups to them.
+//! The inboxes of all shards, and the routing of events to them.
+//!
+//! A group can move between shards. Posting an event therefore looks up the shard and fills its
+//! inbox under one read lock, and a move takes the write lock. No event is left behind, and the
+//! events of one group keep their order.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_raft::{GroupId, LogIndex};
-use tinykv_replica::{Event, PeerMessage, StateMachine, StoreId};
-use tinykv_replica::{SupportChange, SupportRenewal};
+use parking_lot::RwLock;
+use tinykv_raft::GroupId;
+use tinykv_replica::{
+    Event, PeerMessage, Shard, StateMachine, StoreId, SupportChange, SupportRenewal, WaiterId,
+};
+use tokio::sync::oneshot;
 
-use super::inbox::Inbox;
-use super::shard_health::ShardHealth;
-use super::shard_map::ShardMap;
-use super::throttle::Throttle;
-use super::wal_thread::Notice;
 use crate::regions::directory::Directory;
+use crate::threads::inbox::{Inbox, Item, Refused};
+use crate::threads::shard_health::ShardHealth;
+use crate::threads::shard_map::ShardMap;
+use crate::threads::throttle::Throttle;
+use crate::threads::waiters::{Reply, Waiters};
+use crate::threads::wal_thread::Notice;
 use crate::transport::Sink;
 
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {
-    inboxes: Vec<Arc<Inbox<S>>>,
+    inboxes: Vec<Inbox<S>>,
     /// The health of each shard, in the same order as `inboxes`.
     health: Vec<ShardHealth>,
-    shard_map: Arc<ShardMap>,
+    shard_map: ShardMap,
+    /// Held for reading while an event is posted, and for writing while a group moves.
+    routing: RwLock<()>,
     throttle: Arc<Throttle>,
     directory: Arc<Directory>,
 }
 
 impl<S: StateMachine> Shards<S> {
     pub(crate) fn new(
-        count: usize,
+        inboxes: Vec<Inbox<S>>,
         throttle: Arc<Throttle>,
         directory: Arc<Directory>,
     ) -> Shards<S> {
-        assert!(count > 0, "a process has at least one shard");
+        assert!(!inboxes.is_empty(), "a process has at least one shard");
         Shards {
-            inboxes: (0..count).map(|_| Arc::new(Inbox::new())).collect(),
-            health: (0..count).map(|_| ShardHealth::default()).collect(),
-            shard_map: Arc::new(ShardMap::new(count)),
-            directory,
+            health: inboxes.iter().map(|_| ShardHealth::default()).collect(),
+            shard_map: ShardMap::new(inboxes.len()),
+            routing: RwLock::new(()),
+            inboxes,
             throttle,
+            directory,
         }
     }
 
-    /// Returns the number of the shard that owns a group.
-    pub(crate) fn number(&self, group: GroupId) -> usize {
-        self.shard_map.of(group)
-    }
-
     /// Returns the mapping from groups to shards.
-    pub(crate) fn shard_map(&self) -> &Arc<ShardMap> {
+    pub(crate) fn shard_map(&self) -> &ShardMap {
         &self.shard_map
     }
 
-    pub(crate) fn of(&self, group: GroupId) -> &Arc<Inbox<S>> {
-        &self.inboxes[self.number(group)]
-    }
-
-    pub(crate) fn all(&self) -> &[Arc<Inbox<S>>] {
+    pub(crate) fn inboxes(&self) -> &[Inbox<S>] {
         &self.inboxes
     }
 
@@ -64,43 +65,81 @@ impl<S: StateMachine> Shards<S> {
         &self.health
     }
 
-    /// Sends an event to every shard.
-    pub(crate) fn broadcast(&self, event: impl Fn() -> Event) {
-        for inbox in &self.inboxes {
-            inbox.push_notice(event());
+    /// Posts a notice to the shards that it concerns.
+    pub(crate) fn post(&self, event: Event) {
+        let _routing = self.routing.read();
+        let post = |number: usize, event| self.inboxes[number].push_notice(event);
+        event.route(self.inboxes.len(), |group| self.shard_map.of(group), post);
+    }
+
+    /// Posts a request to the shard of `group`.
+    pub(crate) fn request(
+        &self,
+        group: GroupId,
+        event: Event,
+        waiter: WaiterId,
+        reply: Reply<S::Reply>,
+    ) -> Result<(), Refused> {
+        let _routing = self.routing.read();
+        self.inboxes[self.shard_map.of(group)].push_request(event, waiter, reply)
+    }
+
+    /// Queues a query for the shard of `group`.
+    pub(crate) fn query<T: Send + 'static>(
+        &self,
+        group: GroupId,
+        question: impl FnOnce(&Shard<S>) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let _routing = self.routing.read();
+        self.inboxes[self.shard_map.of(group)].query(question)
+    }
+
+    /// Queues a query for every shard. Each group is on exactly one shard when they answer.
+    pub(crate) fn query_all<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&Shard<S>) -> T + Clone + Send + 'static,
+    ) -> Vec<oneshot::Receiver<T>> {
+        let _routing = self.routing.read();
+        self.inboxes
+            .iter()
+            .map(|inbox| inbox.query(question.clone()))
+            .collect()
+    }
+
+    /// Moves a group from shard `from`, on whose thread this must be called between two runs, to
+    /// shard `to`. Returns `false` if the group cannot move now.
+    pub(crate) fn hand_over(
+        &self,
+        group: GroupId,
+        (from, to): (usize, usize),
+        shard: &mut Shard<S>,
+        waiters: &mut Waiters<S::Reply>,
+    ) -> bool {
+        let _routing = self.routing.write();
+        if !self.inboxes[from].allows_move() || self.inboxes[to].is_closed() {
+            return false;
         }
+        let Some(handover) = shard.hand_over(group) else {
+            return false;
+        };
+        let replies = handover
+            .waiters()
+            .map(|it| (it, waiters.remove(it)))
+            .collect();
+        let mut items = vec![Item::Handover(Box::new(handover), replies)];
+        items.extend(self.inboxes[from].take_group(group));
+        self.inboxes[to].push_all(items);
+        self.shard_map.set(group, to);
+        true
     }
 
     /// Forwards a notice from the log thread to the shards that it concerns.
     pub(crate) fn hear(&self, notice: Notice) {
         match notice {
             Notice::Persisted(shard, token) => {
-                self.inboxes[shard].push_notice(Event::Persisted(token));
+                self.inboxes[shard].push_notice(Event::Persisted(token))
             }
-            Notice::Cut(cuts) => {
-                let mut parts = vec![Vec::new(); self.inboxes.len()];
-                for (group, upto) in cuts {
-                    parts[self.number(group)].push((group, upto));
-                }
-                for (inbox, part) in self.inboxes.iter().zip(parts) {
-                    if !part.is_empty() {
-                        inbox.push_notice(Event::LogCut(part));
-                    }
-                }
-            }
-        }
-    }
-
-    /// Sends each shard the flushed indexes of its groups.
-    pub(crate) fn flushed(&self, flushed: &BTreeMap<GroupId, LogIndex>) {
-        let mut parts = vec![BTreeMap::new(); self.inboxes.len()];
-        for (group, index) in flushed {
-            parts[self.number(*group)].insert(*group, *index);
-        }
-        for (inbox, part) in self.inboxes.iter().zip(parts) {
-            if !part.is_empty() {
-                inbox.push_notice(Event::Flushed(part));
-            }
+            Notice::Cut(cuts) => self.post(Event::LogCut(cuts)),
         }
     }
 }
@@ -108,18 +147,16 @@ impl<S: StateMachine> Shards<S> {
 impl<S: StateMachine> Sink for Shards<S> {
     fn deliver(&self, messages: Vec<PeerMessage>) {
         let log_keeps_up = self.throttle.messages();
-        let mut parts: Vec<Vec<PeerMessage>> = Vec::new();
-        parts.resize_with(self.inboxes.len(), Vec::new);
-        for message in messages {
-            if !log_keeps_up && message.carries_entries() {
-                continue;
-            }
-            parts[self.number(message.group)].push(message);
-        }
-        for (inbox, part) in self.inboxes.iter().zip(parts) {
-            if !part.is_empty() {
-                inbox.push_messages(part);
-            }
+        let _routing = self.routing.read();
+        let accepted = messages
+            .into_iter()
+            .filter(|it| log_keeps_up || !it.carries_entries());
+        let mut routed = accepted
+            .map(|it| (self.shard_map.of(it.group), it))
+            .peekable();
+        while let Some(&(number, _)) = routed.peek() {
+            let same_shard = || routed.next_if(|it| it.0 == number).map(|it| it.1);
+            self.inboxes[number].push_messages(std::iter::from_fn(same_shard));
         }
     }
 
@@ -128,11 +165,11 @@ impl<S: StateMachine> Sink for Shards<S> {
     }
 
     fn unreachable(&self, store: StoreId) {
-        self.broadcast(|| Event::StoreUnreachable(store));
+        self.post(Event::StoreUnreachable(store));
     }
 
     fn dead(&self, store: StoreId) {
-        self.broadcast(|| Event::StoreDead(store));
+        self.post(Event::StoreDead(store));
     }
 
     fn renew(&self, renewal: SupportRenewal) {
@@ -140,14 +177,14 @@ impl<S: StateMachine> Sink for Shards<S> {
     }
 
     fn support(&self, store: StoreId, change: SupportChange) {
-        self.broadcast(|| Event::Support(store, change));
+        self.post(Event::Support(store, change));
     }
 
     fn fresh(&self, store: StoreId) {
-        self.broadcast(|| Event::StoreFresh(store));
+        self.post(Event::StoreFresh(store));
     }
 
     fn lost(&self, store: StoreId) {
-        self.broadcast(|| Event::StoreLost(store));
+        self.post(Event::StoreLost(store));
     }
 }

@@ -34,9 +34,13 @@ impl<R> Waiters<R> {
     /// # Panics
     /// If no waiter has this id, which means that the core answered twice.
     pub(crate) fn answer(&mut self, waiter: WaiterId, outcome: Outcome<R>) {
+        answer(self.remove(waiter), outcome);
+    }
+
+    /// Removes a waiter and returns its channel. Panics like [`Waiters::answer`].
+    pub(crate) fn remove(&mut self, waiter: WaiterId) -> Reply<R> {
         let reply = self.open.remove(&waiter);
-        let reply = reply.unwrap_or_else(|| panic!("waiter {waiter:?} answered twice"));
-        answer(reply, outcome);
+        reply.unwrap_or_else(|| panic!("waiter {waiter:?} answered twice"))
     }
 
     /// Answers all remaining waiters as undetermined when the thread exits, because their requests

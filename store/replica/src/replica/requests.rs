@@ -46,6 +46,15 @@ impl Requests {
         self.proposed.len() + self.reads_new.len() + reads.map(Vec::len).sum::<usize>()
     }
 
+    pub(super) fn waiters(&self) -> impl Iterator<Item = WaiterId> {
+        let reads = self
+            .reads_asked
+            .values()
+            .chain(self.reads_confirmed.values());
+        let reads = reads.flatten().chain(&self.reads_new).map(|it| it.waiter);
+        self.proposed.values().map(|it| it.waiter).chain(reads)
+    }
+
     pub(super) fn add_proposed(&mut self, entry: EntryId, proposed: Proposed) {
         let previous = self.proposed.insert((entry.index, entry.term), proposed);
         assert!(previous.is_none(), "entry {entry} was proposed twice");

@@ -24,6 +24,8 @@
 //! marked as damaged and applies nothing, and later parents are new when their children's ids are
 //! allocated.
 
+use tinykv_mutants::{Mutant, planted};
+
 use super::Shard;
 use crate::effects::DropReason;
 use crate::event::PeerMessage;
@@ -51,6 +53,12 @@ impl<S: StateMachine> Shard<S> {
             .is_some_and(|tombstone| tombstone.stage != Stage::Closed)
         {
             return Err(DropReason::YoungerPeer);
+        }
+        // The tombstone may be on another shard, if the message was queued here before a split.
+        if self.range_owners.is_destroyed(message.group, message.to.id)
+            && !planted(Mutant::DeadPeerRevived)
+        {
+            return Err(DropReason::DeadPeer);
         }
         // A message that creates a peer must state its range. The range must not overlap a region
         // that has yet to be split, or one whose data is not yet dropped.

@@ -249,7 +249,7 @@ impl<S: StateMachine> Shard<S> {
             replica.end_unrecorded(run);
             let mut tombstone = Tombstone::recording(*record);
             tombstone.on_recorded::<S>(group, run);
-            self.tombstones.insert(group, tombstone);
+            self.insert_tombstone(group, tombstone);
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 
 use super::{RecoveredReplica, RecoveredTombstone};
+use crate::balance::home_shard;
 use crate::record::{BirthRecord, SplitPoint, TombstoneRecord};
 
 /// The applied index of each local peer at restart.
@@ -26,11 +27,33 @@ impl AppliedLogs {
     }
 }
 
+/// The replicas and tombstones that one shard recovers.
+pub type RecoveredShard = (Vec<RecoveredReplica>, Vec<RecoveredTombstone>);
+
+/// Divides a store's recovered groups among its shards. Each goes to its [home](home_shard), unless
+/// its parent has to reapply the split that created it.
+pub fn divide_recovered(
+    groups: Vec<RecoveredReplica>,
+    tombstones: Vec<RecoveredTombstone>,
+    shards: usize,
+) -> Vec<RecoveredShard> {
+    let beside = recover_beside(&groups, &tombstones);
+    let shard_of = |group| home_shard(*beside.get(&group).unwrap_or(&group), shards);
+    let mut parts = vec![RecoveredShard::default(); shards];
+    for found in groups {
+        parts[shard_of(found.group)].0.push(found);
+    }
+    for found in tombstones {
+        parts[shard_of(found.group)].1.push(found);
+    }
+    parts
+}
+
 /// Maps each group that must be recovered on another group's shard to that group. Such a group's
 /// parent has yet to reapply the split and must find the child on its own shard. All other groups
 /// may be recovered on any shard. A record that cannot be decoded adds no constraint, and
 /// [`super::Shard::recover_in`] reports it.
-pub fn recover_beside(
+fn recover_beside(
     groups: &[RecoveredReplica],
     tombstones: &[RecoveredTombstone],
 ) -> BTreeMap<GroupId, GroupId> {

@@ -25,6 +25,12 @@ impl<S: StateMachine> Shard<S> {
         since.filter(|_| !planted(Mutant::StallIgnored))
     }
 
+    /// Reports whether another shard has found the store's disk stalled. This shard then gives up its
+    /// leaderships too, without waiting for a slow write of its own.
+    pub fn set_store_stalled(&mut self, is_stalled: bool) {
+        self.is_store_stalled = is_stalled;
+    }
+
     /// Sets the priority for a run with these events. Returns whether it has changed.
     pub(super) fn choose_priority(&mut self, events: &[Event]) -> bool {
         for event in events {
@@ -32,9 +38,9 @@ impl<S: StateMachine> Shard<S> {
                 self.wanted_priority = *priority;
             }
         }
-        let priority = match self.stalled_since() {
-            Some(_) => LeaderPriority::Last,
-            None => self.wanted_priority,
+        let priority = match self.is_store_stalled || self.stalled_since().is_some() {
+            true => LeaderPriority::Last,
+            false => self.wanted_priority,
         };
         std::mem::replace(&mut self.config.leader_priority, priority) != priority
     }

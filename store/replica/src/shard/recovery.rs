@@ -75,13 +75,13 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Like [`Shard::recover`], for one of several shards that share a store's [`RangeOwners`]. No
-    /// shard may run until all are recovered. [`recover_beside`](crate::recover_beside) determines
-    /// which groups must share a shard.
+    /// shard may run until all are recovered. [`divide_recovered`](crate::divide_recovered) determines
+    /// the groups of each.
     pub fn recover_in(
         range_owners: Arc<RangeOwners>,
         config: ShardConfig,
         factory: Factory<S>,
-        found: (Vec<RecoveredReplica>, Vec<RecoveredTombstone>),
+        found: super::RecoveredShard,
         reader: &dyn Reader,
         now: Duration,
     ) -> Result<(Shard<S>, Effects<S::Reply>), RecoverError> {
@@ -138,7 +138,7 @@ impl<S: StateMachine> Shard<S> {
                 shard.tombstones_awaiting_split.insert(group);
             }
             let tombstone = Tombstone::recovered::<S>(group, record, awaits_split, &mut run);
-            shard.tombstones.insert(group, tombstone);
+            shard.insert_tombstone(group, tombstone);
         }
         for found in unidentified {
             shard.destroy_unidentified(found, &mut run);

@@ -22,6 +22,8 @@ pub(super) struct Replicas<S: StateMachine> {
 struct Slot<S: StateMachine> {
     group: GroupId,
     is_touched: bool,
+    /// The number of events since the last call of `take_loads`.
+    load: u64,
     replica: Replica<S>,
 }
 
@@ -81,6 +83,7 @@ impl<S: StateMachine> Replicas<S> {
         self.slots[position] = Some(Box::new(Slot {
             group,
             is_touched: false,
+            load: 0,
             replica,
         }));
         self.touch(group);
@@ -96,6 +99,7 @@ impl<S: StateMachine> Replicas<S> {
     pub(super) fn touch(&mut self, group: GroupId) -> Option<&mut Replica<S>> {
         let position = *self.positions.get(&group)?;
         let slot = self.slots[position].as_mut()?;
+        slot.load += 1;
         if !std::mem::replace(&mut slot.is_touched, true) {
             self.touched.push(Reverse(Handle { group, position }));
         }
@@ -121,6 +125,14 @@ impl<S: StateMachine> Replicas<S> {
             change(replica);
             true
         });
+    }
+
+    /// Returns the number of events of each group that had any, and restarts the count.
+    pub(super) fn take_loads(&mut self) -> Vec<(GroupId, u64)> {
+        let slots = self.slots.iter_mut().flatten().filter(|slot| slot.load > 0);
+        slots
+            .map(|slot| (slot.group, std::mem::take(&mut slot.load)))
+            .collect()
     }
 
     /// Returns the touched replicas, in any order.

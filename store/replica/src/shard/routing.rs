@@ -356,6 +356,7 @@ impl<S: StateMachine> Shard<S> {
         let may_return = parent.is_some_and(|parent| self.is_split_possible(parent));
         if stage == Stage::Closed && !may_return {
             self.tombstones.remove(&group);
+            self.range_owners.forget_destroyed(group);
             run.record(Record::ForgetTombstone { group });
         }
     }

@@ -41,8 +41,9 @@
 //!
 //! # Shard placement
 //!
-//! A child and its tombstone stay on the parent's shard, at least until the parent has flushed the
-//! split. The shell ensures this during recovery.
+//! A child and its tombstone are on the parent's shard until the parent has applied the split. Either
+//! may then move (`handover.rs`). A restart that has lost the split puts them on one shard again
+//! (`placing.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,12 +108,7 @@ impl<S: StateMachine> Shard<S> {
         let Some(peer) = state.region.peer_on(self.config.store) else {
             return true;
         };
-        if self
-            .tombstones
-            .get(&group)
-            .is_some_and(|tombstone| peer.id <= tombstone.record.peer.id)
-            && !planted(Mutant::SplitOverTombstone)
-        {
+        if self.range_owners.is_destroyed(group, peer.id) && !planted(Mutant::SplitOverTombstone) {
             return true;
         }
         let birth = Birth {

@@ -86,7 +86,7 @@ impl<S: StateMachine> Shard<S> {
             peer: record.peer.id,
             what: Durable::Tombstone,
         });
-        self.tombstones.insert(group, Tombstone::recording(record));
+        self.insert_tombstone(group, Tombstone::recording(record));
     }
 }
 

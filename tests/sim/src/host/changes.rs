@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_raft::{EntryId, GroupId, PeerId, Term};
-use tinykv_replica::SupportRenewal;
 use tinykv_replica::{
     Event, LeaseCell, LocalBody, LocalMessage, Observed, ReadGrant, RegionChange, RegionState,
-    Replica, StateMachine,
+    Replica, StateMachine, SupportRenewal,
 };
 
 use super::super::event::Context;
@@ -142,7 +141,7 @@ impl<S: StateMachine> Host<S> {
                 self.id, lease.group
             ));
         };
-        let replica = running.shard.replica(lease.group);
+        let replica = running.shards.replica(lease.group);
         let configuration = replica.map(Replica::configuration);
         let applied = running.engine.applied(lease.group);
         let invariants = &mut context.invariants;
@@ -206,7 +205,7 @@ impl<S: StateMachine> Host<S> {
         let Some(running) = &self.running else {
             return Ok(());
         };
-        let Some(replica) = running.shard.replica(group) else {
+        let Some(replica) = running.shards.replica(group) else {
             return Ok(());
         };
         let log = running.engine.log_reader();
@@ -227,7 +226,7 @@ impl<S: StateMachine> Host<S> {
         let Some(running) = &self.running else {
             return Ok(());
         };
-        let replica = running.shard.replica(group);
+        let replica = running.shards.replica(group);
         let leader = replica.filter(|replica| replica.is_leader());
         let leading = leader.map(|leader| Leading {
             term: leader.hard_state().term,
@@ -283,11 +282,15 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    pub(super) fn check_progress(&self, context: &mut Context) -> Result<(), HostError> {
+    pub(super) fn check_progress(
+        &self,
+        context: &mut Context,
+        number: usize,
+    ) -> Result<(), HostError> {
         let Some(running) = &self.running else {
             return Ok(());
         };
-        for (group, replica) in running.shard.replicas() {
+        for (group, replica) in running.shards.threads[number].shard.replicas() {
             self.check_progress_of(context, running, group, replica)
                 .map_err(HostError::Violation)?;
         }

@@ -1,5 +1,6 @@
 //! Simulates the log's writer thread and the LSM tree's background threads.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_replica::{Event, PersistToken, StateMachine};
@@ -25,7 +26,7 @@ impl<S: StateMachine> Host<S> {
         let mut works = std::mem::take(&mut running.wal_queue);
         let mut written = 0;
         let mut result = Ok(());
-        for work in &works {
+        for (_, work) in &works {
             if !work.batch.is_empty() {
                 context.invariants.durable.on_written(self.id, &work.batch);
                 result = running.wal.append(&work.batch).map(|_| ());
@@ -74,14 +75,14 @@ impl<S: StateMachine> Host<S> {
             return Ok(());
         }
         let mut cuts = Batch::default();
-        for work in &mut running.wal_queue {
+        for (_, work) in &mut running.wal_queue {
             cuts.extend(work.batch.take_cuts());
         }
         if !cuts.is_empty() {
             match running.wal.append(&cuts) {
                 Ok(_) => {}
                 Err(error) if !self.computer.env.is_stopped() && error.is_passing() => {
-                    if let Some(first) = running.wal_queue.first_mut() {
+                    if let Some((_, first)) = running.wal_queue.first_mut() {
                         cuts.extend(std::mem::take(&mut first.batch));
                         first.batch = cuts;
                     }
@@ -110,14 +111,14 @@ impl<S: StateMachine> Host<S> {
             Err(error) => return Err(self.failure(&error)),
         }
         let works = running.wal_syncing.take().unwrap_or_default();
-        let mut newest = None;
-        for work in works {
+        let mut newest = BTreeMap::new();
+        for (number, work) in works {
             self.note_durable(context, &work.batch)?;
             self.send(context, &work.messages)?;
-            newest = Some(work.token);
+            newest.insert(number, work.token);
         }
-        if let Some(token) = newest {
-            self.notice(context, token);
+        for (number, token) in newest {
+            self.notice(context, number, token);
         }
         if self
             .running
@@ -132,7 +133,7 @@ impl<S: StateMachine> Host<S> {
     /// Notifies the shard of a completed sync, possibly after a delay. The messages that waited for
     /// the sync are already sent, so their responses may reach the shard first. Notifications
     /// arrive in order.
-    fn notice(&mut self, context: &mut Context, token: PersistToken) {
+    fn notice(&mut self, context: &mut Context, number: usize, token: PersistToken) {
         let is_late = context.random.chance(self.computer.late_notice_one_in);
         let now = context.now();
         let Some(running) = &mut self.running else {
@@ -144,10 +145,10 @@ impl<S: StateMachine> Host<S> {
             running.noticed_at = running.noticed_at.max(now + late);
         }
         if running.noticed_at <= now {
-            self.post(context, Event::Persisted(token));
+            self.on_persisted(context, number, token);
         } else {
             let wait = running.noticed_at - now;
-            let notice = Work::Post(Box::new(Event::Persisted(token)));
+            let notice = Work::Persisted(number, token);
             context.after(wait, self.id, self.life, notice);
         }
     }

@@ -61,7 +61,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
 
     fn is_stalled(&self) -> bool {
         let running = self.running.as_ref();
-        running.is_some_and(|running| running.shard.stalled_since().is_some())
+        running.is_some_and(|running| running.shards.stalled_since().is_some())
     }
 
     fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat) {

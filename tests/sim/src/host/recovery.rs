@@ -11,26 +11,27 @@ use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::Roster;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
-    Effects, Factory, InstallRecord, LivenessConfig, RecoveredReplica, RecoveredTombstone, Shard,
-    StateMachine, StoreLiveness,
+    Effects, Factory, InstallRecord, LivenessConfig, RangeOwners, RecoveredReplica, RecoveredShard,
+    RecoveredTombstone, Shard, StateMachine, StoreLiveness, divide_recovered,
 };
 use tinykv_wal::{Batch, Damage, Record};
 
 use super::super::event::Context;
 use super::super::invariants::Found;
+use super::shards::{ShardThread, Shards};
 use super::{Host, Hurt, Running, with_reader};
 
 /// Maximum size of the log tail passed to a replica at startup.
 const TAIL_BYTES_MAX: usize = 256 << 10;
 
 impl<S: StateMachine> Host<S> {
-    /// Opens the engine and recovers the shard. The caller must execute the returned effects.
+    /// Opens the engine and recovers the shards. The caller must execute the effects of each.
     pub(super) fn recover(
         &mut self,
         context: &mut Context,
         now: Duration,
-        factory: Factory<S>,
-    ) -> Result<Effects<S::Reply>, EngineError> {
+        factory: impl Fn() -> Factory<S>,
+    ) -> Result<Vec<Effects<S::Reply>>, EngineError> {
         let dir = Path::new("data");
         self.computer.failing_sync = None;
         let (engine, recovery) =
@@ -95,18 +96,13 @@ impl<S: StateMachine> Host<S> {
             writer.sync()?;
         }
         self.config.log_was_damaged = writer.was_damaged();
-        let config = self.config.clone();
-        let (shard, effects) = with_reader(&self.computer.env, engine.lsm(), |reader| {
-            Shard::recover(config, factory, replicas, tombstones, reader, now)
-        })
-        .unwrap_or_else(|error| panic!("store {} does not recover: {error}", self.id));
+        let found = divide_recovered(replicas, tombstones, self.shard_count);
+        let (shards, effects) = self.recover_shards(&engine, found, factory, now);
         self.running = Some(Running {
             is_new,
             engine,
             wal: writer,
-            shard,
-            inbox: Vec::new(),
-            run_scheduled: false,
+            shards,
             next_waiter: self.life << 32,
             wal_queue: Vec::new(),
             wal_syncing: None,
@@ -128,6 +124,38 @@ impl<S: StateMachine> Host<S> {
             liveness: StoreLiveness::new(self.life, LivenessConfig::default()),
         });
         Ok(effects)
+    }
+
+    fn recover_shards(
+        &self,
+        engine: &Engine,
+        found: Vec<RecoveredShard>,
+        factory: impl Fn() -> Factory<S>,
+        now: Duration,
+    ) -> (Shards<S>, Vec<Effects<S::Reply>>) {
+        let owners = Arc::<RangeOwners>::default();
+        let (mut threads, mut elsewhere, mut all_effects) =
+            (Vec::new(), BTreeMap::new(), Vec::new());
+        for (number, part) in found.into_iter().enumerate() {
+            let groups = part
+                .0
+                .iter()
+                .map(|it| it.group)
+                .chain(part.1.iter().map(|it| it.group));
+            elsewhere.extend(groups.map(|group| (group, number)));
+            let (owners, config) = (Arc::clone(&owners), self.config.clone());
+            let (shard, effects) = with_reader(&self.computer.env, engine.lsm(), |reader| {
+                Shard::recover_in(owners, config, factory(), part, reader, now)
+            })
+            .unwrap_or_else(|error| panic!("store {} does not recover: {error}", self.id));
+            threads.push(ShardThread {
+                shard,
+                inbox: Vec::new(),
+                run_scheduled: false,
+            });
+            all_effects.push(effects);
+        }
+        (Shards { threads, elsewhere }, all_effects)
     }
 
     /// Asserts that recovery detects real damage and reports no false damage.

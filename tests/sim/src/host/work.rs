@@ -8,8 +8,8 @@ use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    Answer, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, ReadError, StateMachine,
-    ValueFetch, WaiterId, read_pairs,
+    Answer, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, PersistToken, ReadError,
+    StateMachine, ValueFetch, WaiterId, read_pairs,
 };
 
 use super::super::event::Context;
@@ -24,8 +24,12 @@ pub(super) const SPACE_WAIT: Duration = Duration::from_millis(200);
 /// One in this many log reads fails for lack of memory.
 const READ_REFUSED_ONE_IN: u64 = 50;
 
+/// With several shards, one in this many runs is delayed, and one in this many ends with a move.
+const LAG_ONE_IN: u64 = 50;
+const MOVE_ONE_IN: u64 = 40;
+
 impl<S: StateMachine> Host<S> {
-    /// Adds an event to the inbox and schedules a shard run.
+    /// Adds an event to the inboxes of the shards that it concerns, and schedules their runs.
     pub(crate) fn post(&mut self, context: &mut Context, event: Event) {
         let Some(running) = &mut self.running else {
             return;
@@ -37,10 +41,74 @@ impl<S: StateMachine> Host<S> {
             let asked = context.invariants.asked(now, request.group, configuration);
             running.reads.insert(request.waiter, (request.group, asked));
         }
-        running.inbox.push(event);
-        if !running.run_scheduled {
-            running.run_scheduled = true;
-            context.after(RUN_DELAY, self.id, self.life, Work::Run);
+        let (shards, mut routed) = (&running.shards, Vec::new());
+        event.route(
+            shards.threads.len(),
+            |group| shards.number(group),
+            |number, event| routed.push((number, event)),
+        );
+        for (number, event) in routed {
+            self.push(context, number, event);
+        }
+    }
+
+    /// Notifies a shard of a sync. As in a store, the notice may wait for the shard's next event.
+    pub(super) fn on_persisted(
+        &mut self,
+        context: &mut Context,
+        number: usize,
+        token: PersistToken,
+    ) {
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        let thread = &mut running.shards.threads[number];
+        match thread.shard.awaits_log() {
+            true => self.push(context, number, Event::Persisted(token)),
+            false => thread.inbox.push(Event::Persisted(token)),
+        }
+    }
+
+    fn push(&mut self, context: &mut Context, number: usize, event: Event) {
+        if let Some(running) = &mut self.running {
+            running.shards.threads[number].inbox.push(event);
+        }
+        self.schedule_run(context, number);
+    }
+
+    /// Schedules a shard's next run. Where there are several, one sometimes lags behind the others.
+    fn schedule_run(&mut self, context: &mut Context, number: usize) {
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        if !std::mem::replace(&mut running.shards.threads[number].run_scheduled, true) {
+            let lag = match self.shard_count > 1 && context.random.chance(LAG_ONE_IN) {
+                true => Duration::from_micros(context.random.below(20_000)),
+                false => Duration::ZERO,
+            };
+            context.after(RUN_DELAY + lag, self.id, self.life, Work::Run(number));
+        }
+    }
+
+    /// Sometimes moves one of a shard's groups to another shard, at any point of its work.
+    fn maybe_move(&mut self, context: &mut Context, from: usize) {
+        let Some(running) = self.running.as_mut().filter(|_| self.shard_count > 1) else {
+            return;
+        };
+        if !context.random.chance(MOVE_ONE_IN) {
+            return;
+        }
+        let groups: Vec<GroupId> = running.shards.threads[from].shard.groups().collect();
+        let to = context.random.below(self.shard_count as u64) as usize;
+        if let Some(group) = context.random.pick(&groups).copied()
+            && running.shards.hand_over(group, to)
+        {
+            context.report.probe("group_moved_to_another_shard");
+            context.detail(format_args!(
+                "store {} moves group {group} to shard {to}",
+                self.id
+            ));
+            self.schedule_run(context, to);
         }
     }
 
@@ -97,7 +165,8 @@ impl<S: StateMachine> Host<S> {
     /// specific work themselves.
     pub(crate) fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
         match work {
-            Work::Run => self.run(context)?,
+            Work::Run(number) => self.run(context, number)?,
+            Work::Persisted(number, token) => self.on_persisted(context, number, token),
             Work::Tick => {
                 self.post(context, Event::Tick);
                 self.poll_liveness(context);
@@ -121,39 +190,38 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// Runs the shard on all events in the inbox.
-    fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
+    /// Runs a shard on all events in its inbox.
+    fn run(&mut self, context: &mut Context, number: usize) -> Result<(), HostError> {
         let now = self.local(context);
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        running.run_scheduled = false;
+        let is_stalled = running.shards.is_stalled_beside(number);
+        let thread = &mut running.shards.threads[number];
+        thread.shard.set_store_stalled(is_stalled);
+        thread.run_scheduled = false;
         if self.supports_from.is_some_and(|from| from <= context.now()) {
-            running.shard.set_uses_support();
+            thread.shard.set_uses_support();
         }
         let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
         let lost = |event: &Event| matches!(event, Event::StoreLost(_));
-        let was_hibernating = running.shard.hibernating();
+        let was_hibernating = thread.shard.hibernating();
         let (is_asked, has_lost) = match was_hibernating {
             0 => (false, false),
             _ => (
-                running.inbox.iter().any(asked),
-                running.inbox.iter().any(lost),
+                thread.inbox.iter().any(asked),
+                thread.inbox.iter().any(lost),
             ),
         };
-        let late: Vec<WaiterId> = running
-            .inbox
-            .iter()
-            .filter_map(|it| late(it, now))
-            .collect();
+        let late: Vec<WaiterId> = thread.inbox.iter().filter_map(|it| late(it, now)).collect();
         let effects = with_reader(&self.computer.env, running.engine.lsm(), |reader| {
-            running.shard.run_once(&mut running.inbox, now, reader)
+            thread.shard.run_once(&mut thread.inbox, now, reader)
         });
         check_refused(&late, &effects.replies)?;
         if !late.is_empty() {
             context.report.probe("proposal_came_too_late");
         }
-        let hibernating = running.shard.hibernating();
+        let hibernating = thread.shard.hibernating();
         if hibernating > was_hibernating {
             context.report.probe("group_slept");
         } else if hibernating < was_hibernating && has_lost {
@@ -162,21 +230,27 @@ impl<S: StateMachine> Host<S> {
             context.report.probe("woken_by_a_request");
         }
         assert!(
-            running.inbox.is_empty(),
+            thread.inbox.is_empty(),
             "the shard left events in its inbox"
         );
-        self.execute(context, effects)?;
-        self.check_progress(context)
+        self.execute(context, number, effects)?;
+        self.check_progress(context, number)?;
+        self.maybe_move(context, number);
+        Ok(())
     }
 
     pub(super) fn execute(
         &mut self,
         context: &mut Context,
+        number: usize,
         mut effects: Effects<S::Reply>,
     ) -> Result<(), HostError> {
         let applied = self.applied_as_leader(&effects.observed);
         let withdraws = !effects.withdrawals.is_empty();
-        effects.execute(|effect| self.execute_one(context, effect))?;
+        effects.execute(|effect| self.execute_one(context, number, effect))?;
+        if let Some(running) = &mut self.running {
+            running.shards.threads[number].shard.recycle(effects);
+        }
         self.check_acknowledged(context, &applied)?;
         if withdraws {
             self.poll_liveness(context);
@@ -187,6 +261,7 @@ impl<S: StateMachine> Host<S> {
     fn execute_one(
         &mut self,
         context: &mut Context,
+        number: usize,
         effect: Effect<'_, S::Reply>,
     ) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
@@ -198,8 +273,8 @@ impl<S: StateMachine> Host<S> {
                 running.supported.remove(&group);
                 context.invariants.on_lease_void(self.id, group);
             }
-            // The simulator has only one shard per process.
-            Effect::Route(_) | Effect::CountDropped(_) => {}
+            Effect::Route(group) => drop(running.shards.elsewhere.insert(group, number)),
+            Effect::CountDropped(_) => {}
             Effect::Send(messages) => self.send(context, messages.as_slice())?,
             Effect::Write(batch) => {
                 let written = self.engine(|running| running.engine.write(batch).map(|_| ()))?;
@@ -229,7 +304,7 @@ impl<S: StateMachine> Host<S> {
                 let seen = context.invariants.on_applied(id, &observed);
                 seen.map_err(HostError::Violation)?;
             }
-            Effect::Persist(write) => running.wal_queue.push(write),
+            Effect::Persist(write) => running.wal_queue.push((number, write)),
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
             Effect::FetchValues(fetch) => self.fetch_values(context, fetch),
             Effect::Prefetch(keys) => prefetch(running, &keys),
@@ -248,9 +323,9 @@ impl<S: StateMachine> Host<S> {
             }
             Effect::Watch(stores) => {
                 let now = self.computer.clock.local(context.now());
-                running.liveness.need(0, stores, now);
+                running.liveness.need(number, stores, now);
             }
-            Effect::WantSupport(stores) => running.liveness.want_support(0, stores),
+            Effect::WantSupport(stores) => running.liveness.want_support(number, stores),
             Effect::Withdraw(epoch) => {
                 context.report.probe("support_withdrawn_for_a_peer");
                 running

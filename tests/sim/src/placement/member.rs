@@ -16,7 +16,7 @@ use tinykv_process::process::Stop;
 use tinykv_proto::pdpb;
 use tinykv_proto::placement::JoinResponse;
 use tinykv_raft::Term;
-use tinykv_replica::{AdminAction, Event, Region, StoreId};
+use tinykv_replica::{AdminAction, Event, Factory, Region, StoreId};
 use tokio::sync::mpsc;
 
 use super::super::envelope::{identity, starts};
@@ -311,7 +311,10 @@ impl Process for Member {
         self.shortage = shortage();
         self.state = SharedState::default();
         let state = self.state.clone();
-        let factory = Box::new(move |_| Watched(Machine::new(state.clone())));
+        let factory = || -> Factory<_> {
+            let state = state.clone();
+            Box::new(move |_| Watched(Machine::new(state.clone())))
+        };
         self.host.start(context, factory)?;
         self.begin_core()?;
         self.run(context)

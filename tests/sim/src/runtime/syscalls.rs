@@ -3,16 +3,17 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tinykv_replica::{Event, Outcome, Shard, StateMachine, StoreId, WaiterId};
+use tinykv_replica::{Event, Outcome, StateMachine, StoreId, WaiterId};
 use tinykv_store::context::platform::PlatformFuture;
 use tokio::sync::oneshot;
 
 use super::super::client::Packet;
+use super::super::host::Shards;
 use super::super::placement::{Question, Reply};
 use super::super::transactions::Errand;
 
 /// A closure that inspects a shard.
-type Look<S> = Box<dyn FnOnce(&Shard<S>) + Send>;
+type Look<S> = Box<dyn FnOnce(&Shards<S>) + Send>;
 
 /// A request to the simulator. Most variants that have a result carry a channel for it.
 pub(crate) enum Syscall<S: StateMachine> {
@@ -84,10 +85,10 @@ impl<S: StateMachine> Syscalls<S> {
     /// Inspects the shard with `look` and returns the result.
     pub(crate) fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Shard<S>) -> T + Send + 'static,
+        look: impl FnOnce(&Shards<S>) -> T + Send + 'static,
     ) -> PlatformFuture<'_, T> {
         let tell = move |done: oneshot::Sender<T>| {
-            Syscall::Look(Box::new(move |shard: &Shard<S>| {
+            Syscall::Look(Box::new(move |shard: &Shards<S>| {
                 let _gave_up_waiting = done.send(look(shard));
             }))
         };

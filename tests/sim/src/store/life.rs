@@ -154,7 +154,7 @@ impl Life {
         let stalled_since = host
             .running
             .as_ref()
-            .and_then(|it| it.shard.stalled_since());
+            .and_then(|it| it.shards.stalled_since());
         self.platform.set_condition(Condition {
             unreachable,
             connected: self.connected.clone(),

@@ -168,8 +168,8 @@ impl World {
             let Some(running) = &store.host.running else {
                 continue;
             };
-            let groups = running.shard.groups();
-            let statuses = groups.filter_map(|it| Some((it, running.shard.status(it)?)));
+            let groups = running.shards.groups();
+            let statuses = groups.filter_map(|it| Some((it, running.shards.status(it)?)));
             let lost = statuses.filter(|(_, it)| it.damaged && it.state.is_none());
             let told = lost.filter_map(|(group, status)| {
                 let successor = || newest.values().find(|it| it.contains(&status.start));
@@ -192,7 +192,7 @@ impl World {
                 }
                 return Some(format!("store {} does not run", store.host.id));
             };
-            for group in running.shard.groups() {
+            for group in running.shards.groups() {
                 let Some(region) = regions.get(&group) else {
                     return Some(format!(
                         "M7: store {} has a peer of group {group}, which is in service nowhere",

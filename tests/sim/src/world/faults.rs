@@ -173,7 +173,7 @@ impl World {
         let store = self.stores.iter().find(|it| it.host.id == peer.store);
         store.is_some_and(|store| {
             let running = store.host.running.as_ref();
-            let lives = running.and_then(|running| running.shard.peer(group));
+            let lives = running.and_then(|running| running.shards.peer(group));
             store.host.config.log_was_damaged && lives.is_none_or(|lives| lives.id != peer.id)
         })
     }

@@ -21,6 +21,8 @@ pub(super) struct Size {
     pub(super) hibernate_after: Option<u32>,
     /// One in this many lease renewals is withheld from readers; 0 disables this.
     pub(super) withholds_one_in: u64,
+    /// The number of shards of each store.
+    pub(super) shards: usize,
     /// The time from which stores support each other: never, from the start, or after an upgrade.
     pub(super) supports_from: Option<Duration>,
 }
@@ -38,6 +40,7 @@ impl Size {
                 regions_max: 1,
                 hibernate_after: None,
                 withholds_one_in: 20,
+                shards: 1,
                 supports_from: Some(Duration::ZERO),
             };
         }
@@ -65,6 +68,7 @@ impl Size {
             regions_max,
             hibernate_after,
             withholds_one_in: 4 * random.below(2),
+            shards: *random.pick(&[1, 1, 2, 4]).unwrap_or(&1),
             supports_from: match random.below(4) {
                 0 => None,
                 1 => Some(Duration::from_millis(random.below(8_000))),

@@ -19,7 +19,8 @@ use tokio::runtime::Handle;
 use super::*;
 use crate::metrics::NodeMetrics;
 use crate::storage::Storage;
-use crate::threads::inbox::Item;
+use crate::threads::inbox::{Inbox, Item};
+use crate::threads::throttle::Throttle;
 use crate::transport::{Destination, Resolver, Sink, Transport};
 
 const GROUP: GroupId = GroupId(5);
@@ -88,7 +89,11 @@ impl Bench {
             engine,
             files: files.expect("a folder"),
             snapshots: SnapshotSender::new(&transport, pool, 1 << 20),
-            inbox: Arc::new(Inbox::new()),
+            shards: Arc::new(Shards::new(
+                vec![Inbox::new()],
+                Arc::new(Throttle::new(1 << 20)),
+                Arc::default(),
+            )),
             directory: Arc::default(),
             checksums: Arc::default(),
             fatal_errors: FatalErrors::new(env.shared(), dir.path().to_owned(), fatal),
@@ -114,7 +119,9 @@ impl Bench {
     async fn heard(&self) -> Vec<Event> {
         // The only thread comes to this after all else.
         self.jobs.pool.run(|| ()).await.expect("the pool runs");
-        let events = self.jobs.inbox.take(Duration::ZERO).into_iter();
+        let events = self.jobs.shards.inboxes()[0]
+            .take(Duration::ZERO)
+            .into_iter();
         events
             .map(|item| match item {
                 Item::Event(event) => event,

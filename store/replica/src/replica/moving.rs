@@ -1,0 +1,40 @@
+//! A replica's part in its move to another shard, which `shard/handover.rs` describes.
+
+use tinykv_mutants::{Mutant, planted};
+
+use crate::machine::StateMachine;
+use crate::outcome::WaiterId;
+use crate::run::{Durable, Run};
+
+use super::{Life, Replica};
+
+impl<S: StateMachine> Replica<S> {
+    /// Returns whether this peer waits for nothing that only its current shard can deliver.
+    pub(crate) fn may_move(&self) -> bool {
+        matches!(self.life, Life::Active)
+            && !self.owes_children()
+            && self.splitting.is_none()
+            && self.freeze().is_none()
+            && self.merging.is_idle()
+            && self.offered.is_none()
+            && self.transfer.is_none()
+    }
+
+    /// Returns the waiters of all pending proposals and reads.
+    pub(crate) fn waiters(&self) -> impl Iterator<Item = WaiterId> {
+        self.requests.waiters()
+    }
+
+    /// Adopts the new shard's priority, and waits for the writes that the old one has begun.
+    pub(crate) fn on_moved(&mut self, run: &mut Run<'_, S::Reply>) {
+        match self.raft.unpersisted() {
+            Some(number) if planted(Mutant::MovedWriteTrusted) => self.raft.on_persisted(number),
+            Some(number) => self.await_durable(Durable::Ready(number), run),
+            None => {}
+        }
+        self.set_leader_priority(run.config.leader_priority, run);
+        if !self.raft.is_hibernating() {
+            self.want_support(run);
+        }
+    }
+}
