@@ -229,7 +229,10 @@ impl Member {
         });
         let drained = Stop::new();
         let until = drained.clone();
-        let serving = server::serve(self.listener, routes, pages, async move {
+        let listener = self
+            .listener
+            .with_direct(self.node.peer_service().direct_handler());
+        let serving = server::serve(listener, routes, pages, async move {
             until.requested().await;
         });
         tokio::pin!(serving);

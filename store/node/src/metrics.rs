@@ -31,6 +31,8 @@ pub struct NodeMetrics {
     pub(crate) refused: Labelled,
     /// Heartbeats between processes, by direction.
     pub(crate) heartbeats: Labelled,
+    /// Connections that were opened to other processes, by protocol.
+    pub(crate) connections: Labelled,
 }
 
 /// A family of counters with one label.
@@ -47,6 +49,7 @@ impl Default for NodeMetrics {
             unprocessed: Family::default(),
             refused: Family::default(),
             heartbeats: Family::default(),
+            connections: Family::default(),
         }
     }
 }
@@ -61,6 +64,12 @@ impl NodeMetrics {
     pub(crate) fn heartbeats(&self, direction: &'static str) -> Counter {
         self.heartbeats
             .get_or_create_owned(&[("direction", direction)])
+    }
+
+    /// Returns the counter of connections to other processes that are `direct` or use `grpc`.
+    pub(crate) fn connections(&self, protocol: &'static str) -> Counter {
+        self.connections
+            .get_or_create_owned(&[("protocol", protocol)])
     }
 
     /// Returns the counter of input that the transport rejected for `reason`.

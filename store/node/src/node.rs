@@ -1,6 +1,6 @@
 //! A node: the threads of one process, from recovery to shutdown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity};
 use tinykv_process::spawn::{Fatal, Tasks, Threads};
 use tinykv_raft::GroupId;
-use tinykv_replica::divide_recovered;
-use tinykv_replica::{Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId};
+use tinykv_replica::{
+    Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId, divide_recovered,
+};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -36,7 +37,7 @@ use crate::threads::waiters::Waiters;
 use crate::threads::wal_queue::WalQueue;
 use crate::threads::wal_thread::WalThread;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};
-use crate::transport::{PeerService, Resolver, Transport};
+use crate::transport::{Listening, PeerService, Resolver, Transport};
 
 /// Maximum time to wait for the transport's tasks to exit.
 const TASKS_TIME_MAX: Duration = Duration::from_secs(2);
@@ -113,7 +114,8 @@ impl<S: StateMachine> Node<S> {
     pub fn start(mut parts: NodeParts<S>) -> Result<Node<S>, Failure> {
         parts.options.validate()?;
         let other_threads = Threads::new(parts.fatal.clone());
-        let common = Common::new(&parts, &other_threads)?;
+        let (sockets, inboxes) = open_inboxes(parts.options.shards)?;
+        let common = Common::new(&parts, inboxes, &other_threads)?;
         let found = parts.storage.recover::<S>(&parts.dir)?;
         let files = found.files.clone();
         let snapshots = SnapshotSender::new(
@@ -122,7 +124,7 @@ impl<S: StateMachine> Node<S> {
             parts.options.snapshot_bytes_per_second,
         );
         let shard_threads = Threads::new(parts.fatal.clone());
-        common.start_shards(&parts, found, &snapshots, &shard_threads)?;
+        common.start_shards(&parts, (found, sockets), &snapshots, &shard_threads)?;
         let maintenance = Maintenance::start(
             &other_threads,
             parts.options.maintenance_threads,
@@ -233,7 +235,11 @@ impl<S: StateMachine> Node<S> {
 }
 
 impl<S: StateMachine> Common<S> {
-    fn new(parts: &NodeParts<S>, threads: &Threads) -> Result<Common<S>, Failure> {
+    fn new(
+        parts: &NodeParts<S>,
+        inboxes: Vec<Inbox<S>>,
+        threads: &Threads,
+    ) -> Result<Common<S>, Failure> {
         let identity = parts
             .dir
             .identity()
@@ -242,7 +248,7 @@ impl<S: StateMachine> Common<S> {
         let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
         let directory = Arc::<Directory>::default();
         let shards = Arc::new(Shards::new(
-            (0..parts.options.shards).map(|_| Inbox::new()).collect(),
+            inboxes,
             Arc::clone(&throttle),
             Arc::clone(&directory),
         ));
@@ -250,7 +256,7 @@ impl<S: StateMachine> Common<S> {
         let transport = Transport::new(
             (identity, parts.dir.record().starts()),
             Arc::clone(&parts.resolver),
-            Arc::<Shards<S>>::clone(&shards),
+            (Arc::<Shards<S>>::clone(&shards), parts.options.shards),
             Tasks::new(parts.runtime.clone(), parts.fatal.clone()),
             metrics.clone(),
             Arc::clone(&env),
@@ -285,7 +291,7 @@ impl<S: StateMachine> Common<S> {
     fn start_shards(
         &self,
         parts: &NodeParts<S>,
-        found: Found,
+        (found, sockets): (Found, Vec<Listening>),
         snapshots: &SnapshotSender,
         threads: &Threads,
     ) -> Result<(), Failure> {
@@ -326,12 +332,15 @@ impl<S: StateMachine> Common<S> {
             recovered.push((shard, effects, Balancer::new(away, self.env.now())));
         }
         // Start the threads only now: no shard may claim keys until all owned ranges are known.
-        for (number, (shard, recovered, balancer)) in recovered.into_iter().enumerate() {
+        for (number, ((shard, recovered, balancer), listening)) in
+            recovered.into_iter().zip(sockets).enumerate()
+        {
             let tick = parts.shard.tick;
             let thread = ShardThread {
                 number,
                 shard,
                 balancer,
+                listening,
                 shards: Arc::clone(&self.shards),
                 waiters: Waiters::new(),
                 engine: engine.clone(),
@@ -420,6 +429,17 @@ impl<S: StateMachine> Common<S> {
             }),
         }
     }
+}
+
+/// Creates each shard's set of sockets, and an inbox that interrupts the wait for them.
+fn open_inboxes<S: StateMachine>(
+    shards: usize,
+) -> Result<(Vec<Listening>, Vec<Inbox<S>>), Failure> {
+    let open = |_| Listening::new().map(|(listening, wake)| (listening, Inbox::new(wake)));
+    (0..shards)
+        .map(open)
+        .collect::<Result<_, _>>()
+        .map_err(|error| Failure::other(format!("cannot create the sockets of a shard: {error}")))
 }
 
 /// Logs a failed join. A thread that panicked has reported that itself, and the join cannot

@@ -53,8 +53,13 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
     );
     registry.register(
         "tinykv_peer_heartbeats",
-        "Heartbeats between processes that share sleeping regions, by direction",
+        "Heartbeats between processes, by direction",
         metrics.heartbeats.clone(),
+    );
+    registry.register(
+        "tinykv_peer_connections_opened",
+        "Connections opened to other processes for Raft messages, by protocol",
+        metrics.connections.clone(),
     );
     registry.register_collector(Box::new(NodeCollector { node: node.clone() }));
     registry.register_collector(Box::new(process::ProcessCollector));

@@ -1,11 +1,16 @@
 //! The network transport between the peers of Raft groups.
 //!
-//! Each pair of processes has one stream of frames per direction. A frame carries messages of many
-//! groups under one checksum. While groups hibernate, process-level heartbeats are sent between
-//! frames (`watch`). Snapshots use separate streams (`snapshot`).
+//! A process has one *lane* to another for each of its shards, up to eight. A group's id
+//! selects its lane, so its messages stay in order. A lane is a stream of frames, and a frame carries
+//! messages of many groups under one checksum. Heartbeats between the processes (`watch`) travel on
+//! the first lane. Snapshots use separate gRPC streams (`snapshot`).
 //!
-//! The sending side (`connection`) owns a queue that is bounded in bytes. Messages beyond the limit
-//! are dropped, since Raft retransmits them. When a connection breaks, every shard is notified
+//! A lane is normally a *direct* TCP or TLS connection to the other process's port (`frames`). The
+//! sending thread writes to the socket (`outgoing`), and the receiving shard reads it (`incoming`), so
+//! a message passes no other thread. Older releases get a gRPC stream instead.
+//!
+//! Each lane has a queue that is bounded in bytes. Messages beyond the limit are dropped, since Raft
+//! retransmits them. When a connection breaks, its task (`connection`) notifies every shard
 //! immediately.
 //!
 //! The receiving side (`service`) verifies the sender before it reads a frame (M12). The cluster
@@ -17,25 +22,32 @@
 
 mod codec;
 mod connection;
+mod frames;
+mod incoming;
+mod outgoing;
 mod queue;
 mod reach;
 mod refusal;
 mod roster;
 mod service;
 pub(crate) mod snapshot;
+mod socket;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
+use std::vec::Drain;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_process::identity::{Identity, Starts};
 use tinykv_process::spawn::Tasks;
-use tinykv_replica::{LivenessConfig, PeerMessage, StoreId, StoreLiveness};
-use tinykv_replica::{SupportChange, SupportRenewal};
+use tinykv_replica::{
+    LivenessConfig, PeerMessage, StoreId, StoreLiveness, SupportChange, SupportRenewal, home_shard,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
@@ -54,6 +66,7 @@ pub use service::{PeerService, check, may_come};
 pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 
 pub(crate) use codec::size as message_size;
+pub(crate) use incoming::{Incoming, Listening};
 
 /// The version of the wire format of frames and snapshots. A hello with another version is
 /// rejected.
@@ -62,6 +75,12 @@ pub const WIRE_VERSION: u32 = 1;
 /// Maximum size of an encoded gRPC message between peers. A frame holds at least one message, an
 /// append at least one entry, and an entry up to the largest value plus overhead.
 const GRPC_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum number of lanes to one process, which bounds the connections of large clusters.
+const LANES_MAX: usize = 8;
+
+/// Maximum number of lanes that one call of [`Transport::send`] fills before it flushes them.
+const OPEN_LANES_MAX: usize = 16;
 
 /// The address and identity of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +122,10 @@ pub trait Resolver: Send + Sync + 'static {
 /// The receiver of incoming messages and connection events, implemented by the shards.
 pub(crate) trait Sink: Send + Sync + 'static {
     /// Delivers messages for any number of groups.
-    fn deliver(&self, messages: Vec<PeerMessage>);
+    fn deliver(&self, messages: Drain<'_, PeerMessage>);
+
+    /// Takes over the reading of a direct connection.
+    fn listen(&self, lane: u8, incoming: Incoming);
     /// Reports that the connection to a store broke, so messages may have been lost.
     fn unreachable(&self, store: StoreId);
     /// Reports that a store's process has exited or restarted.
@@ -139,7 +161,9 @@ struct Shared {
     roster: Roster,
     tasks: Tasks,
     stop: CancellationToken,
-    queues: Mutex<BTreeMap<StoreId, Arc<PeerQueue>>>,
+    /// The number of lanes to each store.
+    lanes: usize,
+    queues: Mutex<BTreeMap<(StoreId, u8), Arc<PeerQueue>>>,
     metrics: NodeMetrics,
     env: Arc<dyn Env>,
     liveness: Mutex<StoreLiveness>,
@@ -171,7 +195,7 @@ impl Transport {
     pub(crate) fn new(
         (identity, starts): (Identity, Starts),
         resolver: Arc<dyn Resolver>,
-        sink: Arc<dyn Sink>,
+        (sink, shards): (Arc<dyn Sink>, usize),
         tasks: Tasks,
         metrics: NodeMetrics,
         env: Arc<dyn Env>,
@@ -187,6 +211,7 @@ impl Transport {
                 roster: Roster::default(),
                 tasks,
                 stop: CancellationToken::new(),
+                lanes: shards.min(LANES_MAX),
                 queues: Mutex::default(),
                 metrics,
                 env,
@@ -196,13 +221,30 @@ impl Transport {
         }
     }
 
-    /// Queues messages for their destination stores. It never blocks and may be called from any
-    /// thread.
+    /// Sends messages to their destination stores, with one write for each lane. It never blocks and
+    /// may be called from any thread.
     pub(crate) fn send(&self, messages: impl IntoIterator<Item = PeerMessage>) {
+        let mut open: [Option<Arc<PeerQueue>>; OPEN_LANES_MAX] = Default::default();
         for message in messages {
-            let store = message.to.store;
-            self.queue(store).push(message);
+            let (store, lane) = (
+                message.to.store,
+                home_shard(message.group, self.shared.lanes) as u8,
+            );
+            let fits = |slot: &Option<Arc<PeerQueue>>| {
+                slot.as_ref()
+                    .is_none_or(|it| (it.store(), it.lane()) == (store, lane))
+            };
+            let position = open.iter().position(fits).unwrap_or_else(|| {
+                open.iter_mut()
+                    .filter_map(Option::take)
+                    .for_each(|it| it.flush());
+                0
+            });
+            open[position]
+                .get_or_insert_with(|| self.queue(store, lane))
+                .push(message);
         }
+        open.iter().flatten().for_each(|queue| queue.flush());
     }
 
     /// Closes all connections in both directions. Queued messages are lost, as in a crash.
@@ -220,13 +262,16 @@ impl Transport {
     pub(crate) fn is_connected(&self, store: StoreId) -> bool {
         let here = StoreId(self.shared.identity.member_id);
         let queues = self.shared.queues.lock();
-        store == here || queues.get(&store).is_some_and(|queue| queue.is_connected())
+        store == here
+            || queues
+                .range(lanes_of(store))
+                .any(|(_, queue)| queue.is_connected())
     }
 
     /// Reconnects if a store's registered address has changed. After a restart its old address may
     /// still work from here, although clients could not reach the regions that it leads.
     fn follow(&self, store: StoreId, address: &str) {
-        if let Some(queue) = self.shared.queues.lock().get(&store) {
+        for (_, queue) in self.shared.queues.lock().range(lanes_of(store)) {
             queue.follow(address);
         }
     }
@@ -248,16 +293,20 @@ impl Transport {
         queues.values().map(|queue| queue.pushed()).sum()
     }
 
-    fn queue(&self, store: StoreId) -> Arc<PeerQueue> {
+    fn queue(&self, store: StoreId, lane: u8) -> Arc<PeerQueue> {
         let mut queues = self.shared.queues.lock();
-        let queue = queues.entry(store).or_insert_with(|| {
-            let queue = Arc::new(PeerQueue::new(store));
+        let queue = queues.entry((store, lane)).or_insert_with(|| {
+            let queue = Arc::new(PeerQueue::new(store, lane));
             let task = connection::run(self.clone(), Arc::clone(&queue));
             self.shared.tasks.spawn("connection to a peer", task);
             queue
         });
         Arc::clone(queue)
     }
+}
+
+fn lanes_of(store: StoreId) -> RangeInclusive<(StoreId, u8)> {
+    (store, 0)..=(store, u8::MAX)
 }
 
 #[cfg(test)]

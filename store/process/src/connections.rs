@@ -6,6 +6,7 @@
 //! clients can partition the cluster. A client without a slot gets an error.
 
 mod connection;
+mod direct;
 mod gate;
 mod places;
 
@@ -29,6 +30,7 @@ use crate::descriptors::Shares;
 use crate::security::Guard;
 
 use connection::Connection;
+pub use direct::{DIRECT_MARK, Direct, DirectHandler};
 pub(crate) use gate::{Gate, unknown_path};
 use places::{Kind, Places, Purpose};
 
@@ -61,11 +63,13 @@ impl Connections {
         registry.register_collector(Box::new(open));
     }
 
-    /// Returns a stream of the accepted connections that obtained a slot.
+    /// Returns a stream of the accepted connections that obtained a slot. Direct ones go to `handler`
+    /// instead.
     pub(crate) fn take(
         self,
         acceptor: Acceptor,
         guard: Arc<Guard>,
+        handler: Option<DirectHandler>,
     ) -> impl Stream<Item = Result<Connection, io::Error>> {
         let admitted =
             futures::stream::unfold((self, acceptor), |(connections, mut acceptor)| async move {
@@ -86,7 +90,9 @@ impl Connections {
             .map(move |(stream, place, closed)| {
                 Connection::accept(Arc::clone(&guard), stream, place, closed)
             })
-            .buffer_unordered(handshakes_max)
+            .buffer_unordered(handshakes_max).filter_map(ready).map(move |connection| direct::divert(connection, handler.clone()))
+// The slots bound the number of connections that wait for their first byte.
+.buffer_unordered(usize::MAX)
             .filter_map(|connection| ready(connection.map(Ok)))
     }
 

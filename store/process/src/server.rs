@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::accept::{Acceptor, listen};
-use crate::connections::{Connections, Gate, unknown_path};
+use crate::connections::{Connections, DirectHandler, Gate, unknown_path};
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
 use crate::memory::{self, Memory};
@@ -47,6 +47,7 @@ pub struct Listener {
     window_bytes: u32,
     memory: Option<Memory>,
     guard: Arc<Guard>,
+    direct: Option<DirectHandler>,
 }
 
 impl Listener {
@@ -70,6 +71,7 @@ impl Listener {
             window_bytes: CONNECTION_WINDOW_BYTES,
             memory: None,
             guard: Arc::default(),
+            direct: None,
         })
     }
 
@@ -95,6 +97,15 @@ impl Listener {
     #[must_use]
     pub fn guarded(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
+    }
+
+    /// Sets the receiver of the connections on which other processes send frames instead of HTTP.
+    #[must_use]
+    pub fn with_direct(self, handler: DirectHandler) -> Listener {
+        Listener {
+            direct: Some(handler),
+            ..self
+        }
     }
 
     /// Registers the connection and security metrics.
@@ -152,6 +163,7 @@ async fn run(
         window_bytes,
         memory,
         guard,
+        direct,
     } = listener;
     for warning in guard.warnings() {
         tracing::warn!("this process {warning}");
@@ -176,7 +188,7 @@ async fn run(
                 router: router.with_state::<()>(()),
                 memory,
             },
-            connections.take(acceptor, guard),
+            connections.take(acceptor, guard, direct),
             stop,
         )
         .await

@@ -34,9 +34,18 @@ impl Encoder {
 
     /// Creates an encoder that starts with the `format` byte and has room for `capacity` bytes.
     pub fn with_capacity(format: u8, capacity: usize) -> Encoder {
-        let mut out = BytesMut::with_capacity(capacity);
+        Encoder::appending(BytesMut::with_capacity(capacity), format)
+    }
+
+    /// Creates an encoder that appends the `format` byte, and all further values, to `out`.
+    pub fn appending(mut out: BytesMut, format: u8) -> Encoder {
         out.put_u8(format);
         Encoder { out }
+    }
+
+    /// Returns the buffer with the encoded bytes.
+    pub fn into_buffer(self) -> BytesMut {
+        self.out
     }
 
     /// Writes one byte.

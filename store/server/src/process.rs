@@ -264,7 +264,11 @@ impl Store {
         let (parts, health) = (fatal.clone(), health(cluster, node.handle()));
         let health = move || Health::of_parts(&parts).unwrap_or_else(&health);
         let pages = pages::router(health, Arc::new(registry));
-        let grpc = listeners.grpc.watching(&shares, &memory);
+        let direct = node.peer_service().direct_handler();
+        let grpc = listeners
+            .grpc
+            .watching(&shares, &memory)
+            .with_direct(direct);
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
             let server = server::serve(grpc, routes, pages, until.requested());

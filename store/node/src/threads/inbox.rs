@@ -8,18 +8,19 @@
 //! Proposals are held back while the log syncs for the shard. They could not become durable before
 //! the next sync anyway. As a batch they need only one shard run, and one append and sync per
 //! follower.
+//!
+//! The thread sleeps in the poll of its sockets. A producer wakes it only if it sleeps, and the
+//! notice of a sync only if the shard [waits for it](Shard::awaits_log).
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Mutex, MutexGuard};
 use tinykv_raft::GroupId;
-use tinykv_replica::Handover;
-use tinykv_replica::{Event, PeerMessage, Shard, StateMachine, WaiterId};
+use tinykv_replica::{Event, Handover, PeerMessage, Shard, StateMachine, WaiterId};
 use tokio::sync::oneshot;
 
 use super::waiters::Reply;
-use crate::transport::message_size;
+use crate::transport::{Incoming, message_size};
 
 /// Maximum size of the Raft messages queued for one shard, in bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -34,6 +35,8 @@ pub(crate) enum Item<S: StateMachine> {
     Request(Event, WaiterId, Reply<S::Reply>),
     /// A read-only query about the shard's groups.
     Query(Question<S>),
+    /// A connection for the shard's thread to read.
+    Connection(Box<Incoming>),
     /// A group from another shard, with the channels of its pending requests.
     Handover(Box<Handover<S>>, Vec<(WaiterId, Reply<S::Reply>)>),
 }
@@ -42,7 +45,7 @@ impl<S: StateMachine> Item<S> {
     fn event(&self) -> Option<&Event> {
         match self {
             Item::Event(event) | Item::Request(event, ..) => Some(event),
-            Item::Query(_) | Item::Handover(..) => None,
+            Item::Query(_) | Item::Connection(_) | Item::Handover(..) => None,
         }
     }
 }
@@ -62,36 +65,55 @@ pub(crate) enum Refused {
 /// The inbox of one shard, with many producers and the shard's thread as its only consumer.
 pub(crate) struct Inbox<S: StateMachine> {
     waiting: Mutex<Waiting<S>>,
-    wake: Condvar,
+    /// Interrupts the thread's sleep.
+    wake: Box<dyn Fn() + Send + Sync>,
     dropped: AtomicU64,
 }
 
 struct Waiting<S: StateMachine> {
     items: Vec<Item<S>>,
-    /// Proposals held back until the current sync finishes; `None` if no sync is in progress.
-    gathered: Option<Vec<Item<S>>>,
+    /// Proposals held back until the current sync finishes.
+    gathered: Vec<Item<S>>,
+    /// Whether a sync is in progress.
+    is_gathering: bool,
     message_bytes: usize,
     requests: usize,
     closed: bool,
+    /// Whether `items` holds more than notices of syncs.
+    has_work: bool,
+    /// Whether the shard waits for the notice of a sync.
+    awaits_log: bool,
+    /// Whether the thread sleeps and has not been woken yet.
+    is_asleep: bool,
 }
 
 impl<S: StateMachine> Waiting<S> {
     fn release(&mut self) {
-        self.items.extend(self.gathered.take().unwrap_or_default());
+        self.has_work |= !self.gathered.is_empty();
+        self.is_gathering = false;
+        self.items.append(&mut self.gathered);
+    }
+
+    fn needs_run(&self) -> bool {
+        self.has_work || (self.awaits_log && !self.items.is_empty())
     }
 }
 
 impl<S: StateMachine> Inbox<S> {
-    pub(crate) fn new() -> Inbox<S> {
+    pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Inbox<S> {
         Inbox {
             waiting: Mutex::new(Waiting {
                 items: Vec::new(),
-                gathered: None,
+                gathered: Vec::new(),
+                is_gathering: false,
                 message_bytes: 0,
                 requests: 0,
                 closed: false,
+                has_work: false,
+                awaits_log: false,
+                is_asleep: false,
             }),
-            wake: Condvar::new(),
+            wake: Box::new(wake),
             dropped: AtomicU64::new(0),
         }
     }
@@ -108,8 +130,8 @@ impl<S: StateMachine> Inbox<S> {
             waiting.message_bytes += size;
             waiting.items.push(Item::Event(Event::Message(message)));
         }
-        drop(waiting);
-        self.wake.notify_one();
+        waiting.has_work = true;
+        self.wake_if_needed(waiting);
     }
 
     /// Delivers a request.
@@ -127,13 +149,13 @@ impl<S: StateMachine> Inbox<S> {
             return Err(Refused::Full);
         }
         waiting.requests += 1;
-        if let (Event::Propose(_), Some(gathered)) = (&event, &mut waiting.gathered) {
-            gathered.push(Item::Request(event, waiter, reply));
+        if waiting.is_gathering && matches!(event, Event::Propose(_)) {
+            waiting.gathered.push(Item::Request(event, waiter, reply));
             return Ok(());
         }
         waiting.items.push(Item::Request(event, waiter, reply));
-        drop(waiting);
-        self.wake.notify_one();
+        waiting.has_work = true;
+        self.wake_if_needed(waiting);
         Ok(())
     }
 
@@ -152,7 +174,7 @@ impl<S: StateMachine> Inbox<S> {
         let Waiting {
             items, gathered, ..
         } = &mut *self.waiting.lock();
-        let gathered = gathered.iter_mut().flat_map(|it| it.extract_if(.., is_its));
+        let gathered = gathered.extract_if(.., is_its);
         items.extract_if(.., is_its).chain(gathered).collect()
     }
 
@@ -185,7 +207,7 @@ impl<S: StateMachine> Inbox<S> {
 
     /// Holds proposals back until the next [`Event::Persisted`] or [`Inbox::release`].
     pub(crate) fn gather(&self) {
-        self.waiting.lock().gathered.get_or_insert_default();
+        self.waiting.lock().is_gathering = true;
     }
 
     /// Releases the held proposals to the shard, so that they are answered even if the log is
@@ -194,15 +216,25 @@ impl<S: StateMachine> Inbox<S> {
         self.waiting.lock().release();
     }
 
-    /// Takes all queued items. If there are none, waits up to `patience` for one.
-    pub(crate) fn take(&self, patience: Duration) -> Vec<Item<S>> {
+    /// Calls `sleep` with whether it may block, which it may only if no run is needed. The waker
+    /// interrupts it as soon as one is.
+    pub(crate) fn sleep(&self, awaits_log: bool, sleep: impl FnOnce(bool)) {
         let mut waiting = self.waiting.lock();
-        if waiting.items.is_empty() && !patience.is_zero() {
-            self.wake.wait_for(&mut waiting, patience);
-        }
+        waiting.awaits_log = awaits_log;
+        let may_block = !waiting.needs_run();
+        waiting.is_asleep = may_block;
+        drop(waiting);
+        sleep(may_block);
+        self.waiting.lock().is_asleep = false;
+    }
+
+    /// Exchanges the queued items for the empty list `items`, whose capacity the inbox reuses.
+    pub(crate) fn take(&self, items: &mut Vec<Item<S>>) {
+        let mut waiting = self.waiting.lock();
         waiting.message_bytes = 0;
-        waiting.requests = waiting.gathered.as_ref().map_or(0, Vec::len);
-        std::mem::take(&mut waiting.items)
+        waiting.requests = waiting.gathered.len();
+        waiting.has_work = false;
+        std::mem::swap(&mut waiting.items, items);
     }
 
     /// Closes the inbox and returns the remaining items.
@@ -224,11 +256,19 @@ impl<S: StateMachine> Inbox<S> {
             return;
         }
         waiting.items.push(item);
-        if let Some(Item::Event(Event::Persisted(_))) = waiting.items.last() {
-            waiting.release();
+        match waiting.items.last() {
+            Some(Item::Event(Event::Persisted(_))) => waiting.release(),
+            _ => waiting.has_work = true,
         }
-        drop(waiting);
-        self.wake.notify_one();
+        self.wake_if_needed(waiting);
+    }
+
+    fn wake_if_needed(&self, mut waiting: MutexGuard<'_, Waiting<S>>) {
+        if waiting.is_asleep && waiting.needs_run() {
+            waiting.is_asleep = false;
+            drop(waiting);
+            (self.wake)();
+        }
     }
 }
 

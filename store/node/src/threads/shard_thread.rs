@@ -1,7 +1,7 @@
-//! The thread that owns a shard. It drains the inbox, runs the shard and executes the effects in
-//! order.
+//! The thread that owns a shard. It reads its sockets, drains the inbox, runs the shard and executes
+//! the effects in order.
 //!
-//! It sleeps as soon as the inbox is empty: spinning first gains nothing.
+//! It sleeps as soon as there is no input: spinning first gains nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_raft::{GroupId, StepError};
 use tinykv_replica::{
-    DropReason, Effect, Effects, Event, LsmReader, Refusal, RegionChange, Shard, StateMachine,
+    DropReason, Effect, Effects, Event, Handover, LsmReader, Refusal, RegionChange, Shard,
+    StateMachine, WaiterId,
 };
-use tinykv_replica::{Handover, WaiterId};
 use tokio::sync::watch;
 
 use super::inbox::{Inbox, Item};
 use super::jobs::Jobs;
 use super::shard_health::ShardHealth;
 use super::shards::Shards;
-use super::waiters::{Waiters, refuse};
+use super::waiters::{Reply, Waiters, refuse};
 use super::wal_queue::WalQueue;
 use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
@@ -28,8 +28,7 @@ use crate::pool::PoolWatch;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::threads::balancer::Balancer;
-use crate::threads::waiters::Reply;
-use crate::transport::Transport;
+use crate::transport::{Listening, Transport};
 
 /// The tick interval while all groups of the shard hibernate.
 const IDLE_TICK: Duration = Duration::from_millis(200);
@@ -40,6 +39,7 @@ pub(crate) struct ShardThread<S: StateMachine> {
 
     pub(crate) shard: Shard<S>,
     pub(crate) balancer: Balancer,
+    pub(crate) listening: Listening,
     /// All shards of the process, this one included.
     pub(crate) shards: Arc<Shards<S>>,
     pub(crate) waiters: Waiters<S::Reply>,
@@ -95,7 +95,7 @@ impl<S: StateMachine> ShardThread<S> {
             match item {
                 Item::Request(_, _, reply) => refuse(reply, Refusal::ShuttingDown),
                 Item::Handover(handover, replies) => self.take_over(*handover, replies),
-                Item::Event(_) | Item::Query(_) => {}
+                Item::Event(_) | Item::Query(_) | Item::Connection(_) => {}
             }
         }
         self.waiters.abandon();
@@ -105,12 +105,13 @@ impl<S: StateMachine> ShardThread<S> {
     }
 
     fn work(&mut self) {
-        let (mut ticked, mut events) = (self.env.now(), Vec::new());
+        let (mut ticked, mut items, mut events) = (self.env.now(), Vec::new(), Vec::new());
         let mut stopping = false;
         while !stopping {
             let due = ticked + self.tick_interval();
             let mut must_run = false;
-            for item in self.inbox().take(due.saturating_sub(self.env.now())) {
+            self.receive(due, &mut items);
+            for item in items.drain(..) {
                 match item {
                     Item::Event(event) => {
                         stopping |= matches!(event, Event::Shutdown);
@@ -121,6 +122,7 @@ impl<S: StateMachine> ShardThread<S> {
                         events.push(event);
                     }
                     Item::Query(question) => question(&self.shard),
+                    Item::Connection(incoming) => self.listening.add(*incoming),
                     Item::Handover(handover, replies) => {
                         self.take_over(*handover, replies);
                         must_run = true;
@@ -146,6 +148,18 @@ impl<S: StateMachine> ShardThread<S> {
         }
     }
 
+    /// Waits for input until `due`, reads the sockets and takes the inbox's items.
+    fn receive(&mut self, due: Duration, items: &mut Vec<Item<S>>) {
+        let inbox = &self.shards.inboxes()[self.number];
+        let patience = due.saturating_sub(self.env.now());
+        inbox.sleep(self.shard.awaits_log(), |may_block| {
+            self.listening
+                .wait(if may_block { patience } else { Duration::ZERO });
+        });
+        self.listening.read(&self.transport);
+        inbox.take(items);
+    }
+
     fn tick_interval(&self) -> Duration {
         match self.shard.is_idle() && (self.number > 0 || self.transport.is_idle()) {
             true => self.tick.max(IDLE_TICK),
@@ -155,6 +169,7 @@ impl<S: StateMachine> ShardThread<S> {
 
     fn tick(&mut self, events: &mut Vec<Event>, now: Duration) {
         self.inbox().release();
+        self.listening.close_silent(now);
         events.push(Event::Tick);
         if self.pool_watch.is_stuck(&self.jobs.pool, now) {
             events.push(Event::PoolStuck);

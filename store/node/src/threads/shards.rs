@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::vec::Drain;
 
 use parking_lot::RwLock;
 use tinykv_raft::GroupId;
@@ -21,7 +22,7 @@ use crate::threads::shard_map::ShardMap;
 use crate::threads::throttle::Throttle;
 use crate::threads::waiters::{Reply, Waiters};
 use crate::threads::wal_thread::Notice;
-use crate::transport::Sink;
+use crate::transport::{Incoming, Sink};
 
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {
@@ -145,12 +146,15 @@ impl<S: StateMachine> Shards<S> {
 }
 
 impl<S: StateMachine> Sink for Shards<S> {
-    fn deliver(&self, messages: Vec<PeerMessage>) {
+    fn listen(&self, lane: u8, incoming: Incoming) {
+        let inbox = &self.inboxes[usize::from(lane) % self.inboxes.len()];
+        inbox.push_all(vec![Item::Connection(Box::new(incoming))]);
+    }
+
+    fn deliver(&self, messages: Drain<'_, PeerMessage>) {
         let log_keeps_up = self.throttle.messages();
         let _routing = self.routing.read();
-        let accepted = messages
-            .into_iter()
-            .filter(|it| log_keeps_up || !it.carries_entries());
+        let accepted = messages.filter(|it| log_keeps_up || !it.carries_entries());
         let mut routed = accepted
             .map(|it| (self.shard_map.of(it.group), it))
             .peekable();

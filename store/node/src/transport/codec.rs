@@ -6,11 +6,11 @@
 
 mod values;
 
-use bytes::Bytes;
-use tinykv_raft::SupportEpoch;
+use bytes::{Bytes, BytesMut};
 use tinykv_raft::{
     Append, AppendOutcome, AppendReply, GroupId, HeartbeatRound, LogIndex, Message, MessageBody,
-    Refusal, Seq, Snapshot, Term, TimeoutNow, TransferToken, VoteKind, VoteReply, VoteRequest,
+    Refusal, Seq, Snapshot, SupportEpoch, Term, TimeoutNow, TransferToken, VoteKind, VoteReply,
+    VoteRequest,
 };
 use tinykv_replica::{
     Decoder, Encoder, FormatError, HibernationMessage, MergeRequest, MergeTarget, MergeWord,
@@ -20,7 +20,7 @@ use tinykv_replica::{
 use values::{get_duration, get_entry, get_metadata, put_duration, put_entry, put_metadata};
 
 /// The only format that this program writes and reads.
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 
 /// Returns a message's size for queue accounting: its payload bytes plus a fixed overhead.
 pub(crate) fn size(message: &PeerMessage) -> usize {
@@ -47,15 +47,37 @@ pub fn encode_messages(messages: &[PeerMessage]) -> Bytes {
     out.finish()
 }
 
+/// Appends the payload of [`encode_messages`] to `buffer`.
+pub(super) fn append_messages(
+    buffer: &mut BytesMut,
+    messages: impl ExactSizeIterator<Item = PeerMessage>,
+) {
+    let mut out = Encoder::appending(std::mem::take(buffer), FORMAT);
+    out.list(messages, |out, message| put_message(out, &message));
+    *buffer = out.into_buffer();
+}
+
 /// Decodes a payload produced by [`encode_messages`].
 ///
 /// # Errors
 /// The payload is not a valid batch of messages.
 pub fn decode_messages(payload: &[u8]) -> Result<Vec<PeerMessage>, FormatError> {
-    let mut input = Decoder::new(payload, FORMAT, "peer message")?;
-    let messages = input.list(get_message)?;
-    input.end()?;
+    let mut messages = Vec::new();
+    decode_into(payload, &mut messages)?;
     Ok(messages)
+}
+
+/// Like [`decode_messages`], but replaces the content of `messages`.
+pub(super) fn decode_into(
+    payload: &[u8],
+    messages: &mut Vec<PeerMessage>,
+) -> Result<(), FormatError> {
+    messages.clear();
+    let mut input = Decoder::new(payload, FORMAT, "peer message")?;
+    for _ in 0..input.u32()? {
+        messages.push(get_message(&mut input)?);
+    }
+    input.end()
 }
 
 /// The header that precedes the data of a snapshot.

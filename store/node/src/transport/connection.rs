@@ -1,5 +1,8 @@
-//! The sending side of one stream. It connects, sends a hello and then frames. If the stream
-//! breaks, it notifies the shards and reconnects.
+//! The task of one lane to one store. It connects, and keeps the connection until it breaks. Then it
+//! notifies the shards and reconnects.
+//!
+//! It offers a direct connection first (`outgoing`). If the other side declines, as older releases
+//! do, it sends the same hello and frames through gRPC.
 
 use std::error::Error;
 use std::io;
@@ -10,16 +13,20 @@ use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_client::PeerClient;
 use tinykv_proto::peer::{DeliverRequest, Frame, Hello};
 use tinykv_replica::StoreId;
-use tinykv_tls::Channel;
+use tinykv_tls::{Channel, Stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
+use super::outgoing::{self, Offer};
 use super::queue::{Load, PeerQueue};
 use super::{Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch};
 
 /// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Timeout for the answer to a hello. The receiver may have to look the sender up.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(2500);
+
 /// Interval between keepalive pings on an open connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 /// Timeout for the response to a keepalive ping.
@@ -62,13 +69,14 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
             let destination = shared.resolver.resolve(store).await;
             let broken = match &destination {
                 None => Broken::Unknown,
-                Some(destination) => match connect(shared, destination).await {
-                    Ok(channel) => {
-                        tracing::debug!(%store, "connected to a peer");
+                Some(destination) => match link(shared, &queue, destination).await {
+                    Ok(link) => {
+                        tracing::debug!(%store, protocol = link.protocol(), "connected to a peer");
+                        shared.metrics.connections(link.protocol()).inc();
                         let moved = queue.connect(&destination.address);
                         reach(&|reach, now| reach.connect(store, now));
                         tokio::select! {
-                            broken = stream(shared, &queue, channel, destination) => broken,
+                            broken = link.keep(shared, &queue, destination) => broken,
                             () = moved.cancelled() => Broken::Lost("it has moved".to_owned()),
                         }
                     }
@@ -97,6 +105,55 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
     tokio::select! {
         () = work => {}
         () = shared.stop.cancelled() => {}
+    }
+    queue.disconnect();
+}
+
+/// An open connection to a store.
+enum Link {
+    Direct(Stream),
+    Grpc(Channel),
+}
+
+impl Link {
+    fn protocol(&self) -> &'static str {
+        match self {
+            Link::Direct(_) => "direct",
+            Link::Grpc(_) => "grpc",
+        }
+    }
+
+    /// Sends the queue's content until the connection breaks, and returns the reason.
+    async fn keep(self, shared: &Shared, queue: &PeerQueue, destination: &Destination) -> Broken {
+        match self {
+            Link::Direct(stream) => Broken::Lost(outgoing::keep(queue, stream).await),
+            Link::Grpc(channel) => stream(shared, queue, channel, destination).await,
+        }
+    }
+}
+
+/// Connects to a store, directly if it accepts that.
+async fn link(
+    shared: &Shared,
+    queue: &PeerQueue,
+    destination: &Destination,
+) -> Result<Link, Broken> {
+    let credentials = shared.resolver.credentials();
+    let opening = credentials.open(destination.address.trim_start_matches("http://"));
+    let stream = match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            return Err(Broken::Gone(chain(&error)));
+        }
+        Ok(Err(error)) => return Err(Broken::Lost(chain(&error))),
+        Err(_) => return Err(Broken::Lost("the connection attempt timed out".to_owned())),
+    };
+    let hello = hello(shared, queue.store(), destination);
+    match tokio::time::timeout(HELLO_TIMEOUT, outgoing::offer(stream, queue.lane(), &hello)).await {
+        Ok(Offer::Accepted(stream)) => Ok(Link::Direct(stream)),
+        Ok(Offer::Refused(reason)) => Err(Broken::Lost(reason)),
+        Ok(Offer::Declined) => connect(shared, destination).await.map(Link::Grpc),
+        Err(_) => Err(Broken::Lost("its answer to the hello timed out".to_owned())),
     }
 }
 

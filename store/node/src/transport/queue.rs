@@ -3,21 +3,27 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use bytes::BytesMut;
+use parking_lot::{Mutex, MutexGuard};
 use tinykv_replica::{Heartbeat, PeerMessage, StoreId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::codec;
+use super::outgoing::Outgoing;
+use super::{codec, frames, watch};
 
 /// Maximum number of bytes queued for one store. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Size at which a frame is closed, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// The queue for one store. Shards and the log thread push, and one connection task consumes.
+/// The queue for one lane to one store. Shards and the log thread push, and then flush.
 pub(super) struct PeerQueue {
     store: StoreId,
+    lane: u8,
+    /// The direct connection, if one is open. Lock order: this first, then `waiting`. The lock is
+    /// held across writes, which never block; passing them to a task would cost a wakeup each.
+    outgoing: Mutex<Option<Outgoing>>,
     waiting: Mutex<Waiting>,
     wake: Notify,
     pushed: AtomicU64,
@@ -46,6 +52,23 @@ impl Waiting {
     fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.call.is_none() && self.answer.is_none()
     }
+
+    fn take_heartbeats(&mut self) -> impl Iterator<Item = Heartbeat> + use<> {
+        [self.call.take(), self.answer.take()].into_iter().flatten()
+    }
+
+    /// Removes the messages for one frame.
+    fn take_messages(&mut self) -> impl ExactSizeIterator<Item = PeerMessage> {
+        let (mut count, mut bytes) = (0, 0);
+        while bytes < FRAME_BYTES
+            && let Some(message) = self.messages.get(count)
+        {
+            bytes += codec::size(message);
+            count += 1;
+        }
+        self.bytes -= bytes;
+        self.messages.drain(..count)
+    }
 }
 
 /// The next batch to send.
@@ -58,9 +81,11 @@ pub(super) struct Load {
 }
 
 impl PeerQueue {
-    pub(super) fn new(store: StoreId) -> PeerQueue {
+    pub(super) fn new(store: StoreId, lane: u8) -> PeerQueue {
         PeerQueue {
             store,
+            lane,
+            outgoing: Mutex::default(),
             waiting: Mutex::default(),
             wake: Notify::new(),
             pushed: AtomicU64::new(0),
@@ -82,6 +107,7 @@ impl PeerQueue {
 
     pub(super) fn disconnect(&self) {
         *self.connection.lock() = None;
+        *self.outgoing() = None;
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -101,14 +127,45 @@ impl PeerQueue {
         self.store
     }
 
+    pub(super) fn lane(&self) -> u8 {
+        self.lane
+    }
+
+    pub(super) fn outgoing(&self) -> MutexGuard<'_, Option<Outgoing>> {
+        self.outgoing.lock()
+    }
+
+    /// Starts sending what was pushed: on this thread if there is a direct connection, and otherwise
+    /// in the connection's task.
+    pub(super) fn flush(&self) {
+        match &mut *self.outgoing() {
+            Some(outgoing) => outgoing.write_from(self),
+            None => self.wake.notify_one(),
+        }
+    }
+
+    /// Encodes the next batch as the frames of a direct connection. Returns whether there was any.
+    pub(super) fn take_frames(&self, out: &mut BytesMut) -> bool {
+        let mut waiting = self.waiting.lock();
+        if waiting.is_empty() {
+            return false;
+        }
+        for heartbeat in waiting.take_heartbeats() {
+            frames::put_heartbeat(out, &watch::heartbeat_to_proto(heartbeat));
+        }
+        let messages = waiting.take_messages();
+        if messages.len() > 0 {
+            frames::put_frame(out, |out| codec::append_messages(out, messages));
+        }
+        true
+    }
+
     pub(super) fn push_heartbeat(&self, heartbeat: Heartbeat) {
         let mut waiting = self.waiting.lock();
         match heartbeat.is_call {
             true => waiting.call = Some(heartbeat),
             false => waiting.answer = Some(heartbeat),
         }
-        drop(waiting);
-        self.wake.notify_one();
     }
 
     pub(super) fn push(&self, message: PeerMessage) {
@@ -121,8 +178,6 @@ impl PeerQueue {
         }
         waiting.bytes += size;
         waiting.messages.push_back(message);
-        drop(waiting);
-        self.wake.notify_one();
     }
 
     /// Waits for the next non-empty batch and returns it.
@@ -164,20 +219,9 @@ impl PeerQueue {
 
     fn try_take(&self) -> Load {
         let mut waiting = self.waiting.lock();
-        let heartbeats = [waiting.call.take(), waiting.answer.take()];
-        let mut messages = Vec::new();
-        let mut bytes = 0;
-        while bytes < FRAME_BYTES
-            && let Some(message) = waiting.messages.pop_front()
-        {
-            let size = codec::size(&message);
-            bytes += size;
-            waiting.bytes -= size;
-            messages.push(message);
-        }
         Load {
-            heartbeats: heartbeats.into_iter().flatten().collect(),
-            messages,
+            heartbeats: waiting.take_heartbeats().collect(),
+            messages: waiting.take_messages().collect(),
         }
     }
 }

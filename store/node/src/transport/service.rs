@@ -1,6 +1,10 @@
 //! The receiving side of the transport. It verifies the sender and each frame, then forwards the
 //! messages to the shards.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use tinykv_process::connections::{Direct, DirectHandler};
 use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_server::{Peer, PeerServer};
 use tinykv_proto::peer::{
@@ -8,12 +12,23 @@ use tinykv_proto::peer::{
 };
 use tinykv_raft::MessageBody;
 use tinykv_replica::{PeerBody, PeerMessage, StoreId};
+use tinykv_tls::Stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::frames::{self, Payload};
+use super::incoming::Incoming;
 use super::refusal::Refused;
 use super::roster::{Admitted, Guest, destination_of};
 use super::snapshot::SnapshotReceiver;
+use super::socket::Socket;
 use super::{GRPC_BYTES_MAX, Transport, codec};
+
+/// Maximum size of the hello of a direct connection, in bytes.
+const HELLO_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum time for receiving, checking and answering that hello.
+const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The gRPC service through which other processes reach the local peers.
 #[derive(Clone)]
@@ -37,14 +52,67 @@ impl PeerService {
             .max_encoding_message_size(GRPC_BYTES_MAX)
     }
 
+    /// Returns the receiver of direct connections, for the process's listener.
+    pub fn direct_handler(self) -> DirectHandler {
+        DirectHandler(Arc::new(move |direct| {
+            let service = self.clone();
+            self.transport
+                .shared
+                .tasks
+                .spawn("hello of a peer", async move {
+                    let accepting = tokio::time::timeout(HELLO_TIME_MAX, service.accept(direct));
+                    if let Some(Ok(Err(error))) = service
+                        .transport
+                        .shared
+                        .stop
+                        .run_until_cancelled(accepting)
+                        .await
+                    {
+                        tracing::debug!("a peer's connection ended in its hello: {error}");
+                    }
+                });
+        }))
+    }
+
+    /// Answers the hello of a direct connection, and passes the connection to the shard of its lane.
+    async fn accept(&self, Direct { mut stream, slot }: Direct) -> std::io::Result<()> {
+        let shared = &self.transport.shared;
+        let admitted = match read_hello(&mut stream).await? {
+            Ok((lane, hello)) => self.check_hello(&hello).await.map(|guest| (lane, guest)),
+            Err(refused) => Err(refused),
+        };
+        match admitted {
+            Ok((lane, guest)) => {
+                stream.write_u8(frames::ACCEPTED).await?;
+                stream.flush().await?;
+                shared.sink.listen(
+                    lane,
+                    Incoming::new(Socket::new(stream)?, guest, slot, shared.env.now()),
+                );
+                Ok(())
+            }
+            Err(refused) => {
+                let answer = frames::refusal(&refused);
+                shared.refuse(refused);
+                stream.write_all(&answer).await?;
+                stream.shutdown().await
+            }
+        }
+    }
+
     async fn admit(&self, hello: &Hello) -> Result<Guest, Status> {
+        self.check_hello(hello)
+            .await
+            .map_err(|refused| self.transport.shared.refuse(refused))
+    }
+
+    async fn check_hello(&self, hello: &Hello) -> Result<Guest, Refused> {
         let store = StoreId(hello.from);
         let registered = self.transport.shared.resolver.resolve(store).await;
         let shared = &self.transport.shared;
         let admitted = shared
             .roster
-            .admit(&shared.identity, hello, registered.as_ref())
-            .map_err(|refused| shared.refuse(refused))?;
+            .admit(&shared.identity, hello, registered.as_ref())?;
         if let Some(destination) = destination_of(hello, registered.as_ref()) {
             shared.resolver.introduced(store, destination);
         }
@@ -70,32 +138,63 @@ impl PeerService {
         let Some(Kind::Hello(hello)) = first.and_then(|first| first.kind) else {
             return Err(out_of_order("a hello"));
         };
-        let here = StoreId(self.transport.shared.identity.member_id);
         let guest = self.admit(&hello).await?;
+        let mut messages = Vec::new();
         while let Some(request) = self.transport.shared.next(&mut stream).await? {
-            let frame = match request.kind {
-                Some(Kind::Frame(frame)) => frame,
-                Some(Kind::Heartbeat(heartbeat)) => {
-                    is_current(&guest).map_err(refuse)?;
-                    self.transport.hear(guest.store, heartbeat);
-                    continue;
-                }
+            let received = match request.kind {
+                Some(Kind::Frame(frame)) => check(&guest, &frame).and_then(|()| {
+                    self.transport
+                        .receive(&guest, &frame.payload, &mut messages)
+                }),
+                Some(Kind::Heartbeat(heartbeat)) => self.transport.hear(&guest, heartbeat),
                 Some(Kind::Hello(_)) | None => return Err(out_of_order("a frame")),
             };
-            check(&guest, &frame).map_err(refuse)?;
-            let mut messages = codec::decode_messages(&frame.payload)
-                .map_err(|malformed| refuse(malformed.into()))?;
-            messages.retain(|message| match may_come(here, &guest, message) {
-                Ok(()) => true,
-                Err(refused) => {
-                    refuse(refused);
-                    false
-                }
-            });
-            self.transport.shared.sink.deliver(messages);
+            received.map_err(refuse)?;
         }
         Ok(Response::new(DeliverReply {}))
     }
+}
+
+impl Transport {
+    /// Decodes a payload whose checksum is correct, and delivers its valid messages. `messages` is a
+    /// buffer.
+    pub(super) fn receive(
+        &self,
+        guest: &Guest,
+        payload: &[u8],
+        messages: &mut Vec<PeerMessage>,
+    ) -> Result<(), Refused> {
+        is_current(guest)?;
+        codec::decode_into(payload, messages)?;
+        let here = StoreId(self.shared.identity.member_id);
+        messages.retain(|message| {
+            may_come(here, guest, message)
+                .map_err(|it| self.shared.refuse(it))
+                .is_ok()
+        });
+        self.shared.sink.deliver(messages.drain(..));
+        Ok(())
+    }
+}
+
+/// Reads the first frame of a direct connection, and returns its lane and hello.
+async fn read_hello(stream: &mut Stream) -> std::io::Result<Result<(u8, Hello), Refused>> {
+    let not_a_hello = Refused::OutOfOrder {
+        expected: "a hello",
+    };
+    let mut frame = vec![0; frames::HEADER_BYTES];
+    stream.read_exact(&mut frame).await?;
+    let Ok(Some(len @ ..=HELLO_BYTES_MAX)) = frames::frame_len(&frame) else {
+        return Ok(Err(not_a_hello));
+    };
+    frame.resize(len, 0);
+    stream
+        .read_exact(&mut frame[frames::HEADER_BYTES..])
+        .await?;
+    Ok(frames::open(&frame).and_then(|payload| match payload {
+        Payload::Hello { lane, hello } => Ok((lane, hello)),
+        _ => Err(not_a_hello),
+    }))
 }
 
 #[tonic::async_trait]
@@ -170,7 +269,7 @@ pub(super) fn may_speak(
     }
 }
 
-fn is_current(guest: &Guest) -> Result<(), Refused> {
+pub(super) fn is_current(guest: &Guest) -> Result<(), Refused> {
     match guest.is_current() {
         true => Ok(()),
         false => Err(Refused::Superseded { from: guest.store }),

@@ -1,6 +1,7 @@
 //! Two ends over a loopback socket.
 
 mod bad_input;
+mod direct;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -42,6 +43,8 @@ struct Received {
 #[derive(Default)]
 struct Heard {
     received: watch::Sender<Received>,
+    /// Direct connections that the reading thread has yet to take over.
+    connections: Mutex<Vec<Incoming>>,
 }
 
 impl Heard {
@@ -59,8 +62,12 @@ impl Heard {
 }
 
 impl Sink for Heard {
-    fn deliver(&self, messages: Vec<PeerMessage>) {
-        let groups = messages.iter().map(|message| message.group.0);
+    fn listen(&self, _lane: u8, incoming: Incoming) {
+        self.connections.lock().push(incoming);
+    }
+
+    fn deliver(&self, messages: Drain<'_, PeerMessage>) {
+        let groups = messages.map(|message| message.group.0);
         self.received
             .send_modify(|received| received.groups.extend(groups));
     }
@@ -118,6 +125,17 @@ struct End {
 
 impl End {
     async fn start(store: u64, cluster_id: u64, start_number: u64, at: &Addresses) -> End {
+        End::start_with(store, cluster_id, start_number, at, true).await
+    }
+
+    /// Starts an end that serves direct connections, or only gRPC as older releases do.
+    async fn start_with(
+        store: u64,
+        cluster_id: u64,
+        start_number: u64,
+        at: &Addresses,
+        is_direct: bool,
+    ) -> End {
         let identity = Identity {
             role: Role::Store,
             cluster_id,
@@ -132,7 +150,7 @@ impl End {
         let transport = Transport::new(
             (identity, Starts::default()),
             Arc::new(at.clone()),
-            sink,
+            (sink, 1),
             tasks.clone(),
             NodeMetrics::default(),
             OsEnv::shared(),
@@ -160,7 +178,14 @@ impl End {
         );
         let service = PeerService::new(&transport, receiver);
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listener = Listener::bind(loopback).await.expect("a free port");
+        let mut listener = Listener::bind(loopback).await.expect("a free port");
+        if is_direct {
+            listener = listener.with_direct(service.clone().direct_handler());
+            let (transport, heard) = (transport.clone(), Arc::clone(&heard));
+            threads
+                .spawn("reader", move || read(&transport, &heard))
+                .expect("a thread");
+        }
         at.0.lock().insert(StoreId(store), listener.address());
         let stop = Stop::new();
         let stopped = stop.clone();
@@ -190,6 +215,20 @@ impl End {
         let threads = self.threads;
         let joined = tokio::task::spawn_blocking(move || threads.join());
         joined.await.expect("joined");
+    }
+}
+
+/// Reads direct connections as a shard's thread does, until the transport stops.
+fn read(transport: &Transport, heard: &Heard) {
+    let (mut listening, _wake) = Listening::new().expect("a poll");
+    while !transport.shared.stop.is_cancelled() {
+        heard
+            .connections
+            .lock()
+            .drain(..)
+            .for_each(|it| listening.add(it));
+        listening.wait(Duration::from_millis(10));
+        listening.read(transport);
     }
 }
 
@@ -294,7 +333,7 @@ async fn unknown_and_false_stores_are_not_heard() {
 
 #[tokio::test]
 async fn a_queue_that_nobody_empties_drops_what_is_too_much() {
-    let queue = queue::PeerQueue::new(StoreId(2));
+    let queue = queue::PeerQueue::new(StoreId(2), 0);
     let size = message_size(&message(1, 2, 0));
     let fits = (64 << 20) / size;
     for group in 0..fits + 10 {

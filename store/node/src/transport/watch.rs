@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tinykv_proto::peer;
 use tinykv_raft::SupportEpoch;
-use tinykv_replica::{Heartbeat, StoreId, StoreLiveness};
-use tinykv_replica::{SupportPromise, SupportRequest};
+use tinykv_replica::{Heartbeat, StoreId, StoreLiveness, SupportPromise, SupportRequest};
 
-use super::{Shared, Transport};
+use super::service::is_current;
+use super::{Guest, Refused, Shared, Transport};
 
 impl Transport {
     /// Replaces the set of stores whose liveness a shard watches.
@@ -40,10 +40,12 @@ impl Transport {
     }
 
     /// Handles an incoming heartbeat.
-    pub(super) fn hear(&self, from: StoreId, heartbeat: peer::Heartbeat) {
+    pub(super) fn hear(&self, guest: &Guest, heartbeat: peer::Heartbeat) -> Result<(), Refused> {
+        is_current(guest)?;
         self.shared.metrics.heartbeats("received").inc();
         let heartbeat = heartbeat_from_proto(heartbeat);
-        self.watch(|liveness, now| liveness.on_heartbeat(from, heartbeat, now));
+        self.watch(|liveness, now| liveness.on_heartbeat(guest.store, heartbeat, now));
+        Ok(())
     }
 
     /// Reports that the connection to a store broke or could not be established.
@@ -73,7 +75,9 @@ impl Transport {
         }
         for (store, heartbeat) in news.heartbeats {
             self.shared.metrics.heartbeats("sent").inc();
-            self.queue(store).push_heartbeat(heartbeat);
+            let queue = self.queue(store, 0);
+            queue.push_heartbeat(heartbeat);
+            queue.flush();
         }
     }
 }

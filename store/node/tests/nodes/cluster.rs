@@ -206,6 +206,7 @@ impl Cluster {
         .expect("the node starts");
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = Listener::bind(loopback).await.expect("a free port");
+        let listener = listener.with_direct(node.peer_service().direct_handler());
         let address = listener.address();
         self.addresses.known.lock().insert(StoreId(store), address);
         let health = || Health {

@@ -10,24 +10,26 @@ use std::task::{Context, Poll, ready};
 use axum::http::HeaderValue;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::{Occupied, Place};
+use super::{Direct, Occupied, Place};
 use crate::security::{Accepted, Denial, Guard, STRANGER_BYTES_MAX, STRANGER_TIME_MAX, Session};
 
 /// A connection that holds a slot.
 pub(crate) struct Connection {
     accepted: Accepted,
     origin: Arc<Origin>,
-    _occupied: Occupied,
+    occupied: Occupied,
     /// Resolves when another connection needs the slot; `None` once this connection is not silent.
     closed: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     standing: Standing,
+    /// The byte that [`Connection::peek`] has read, until it is read again.
+    peeked: Option<u8>,
 }
 
 enum Standing {
@@ -92,10 +94,29 @@ impl Connection {
                 health_calls: AtomicUsize::new(0),
                 identified,
             }),
-            _occupied: occupied,
+            occupied,
             closed: Some(Box::pin(closed.cancelled_owned())),
             standing,
+            peeked: None,
         })
+    }
+
+    /// Waits for the first byte, without consuming it.
+    pub(super) async fn peek(&mut self) -> io::Result<u8> {
+        let first = self.read_u8().await?;
+        Ok(*self.peeked.insert(first))
+    }
+
+    pub(super) fn origin(&self) -> Arc<Origin> {
+        Arc::clone(&self.origin)
+    }
+
+    pub(super) fn into_direct(self) -> Direct {
+        let (stream, counted) = self.accepted.into_parts();
+        Direct {
+            stream,
+            slot: Box::new((counted, self.occupied)),
+        }
     }
 
     /// Returns an error once the authentication deadline has passed. Writes check this too, because
@@ -132,6 +153,10 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(first) = self.peeked.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[first]);
+            return Poll::Ready(Ok(()));
+        }
         if let Some(closed) = &mut self.closed {
             let is_closed = closed.as_mut().poll(context).is_ready();
             if !self.origin.place.is_silent() {

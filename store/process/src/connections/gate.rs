@@ -80,6 +80,12 @@ impl Service<Request<Body>> for Gate {
 }
 
 impl Origin {
+    /// Returns whether the connection itself, without a login, is authorised and has a slot for `path`.
+    pub(super) async fn admits(&self, path: &str) -> bool {
+        matches!(self.authorize(path, &HeaderMap::new()).await, Ok(Some(_)))
+            && self.place.allows(path)
+    }
+
     /// Authorises a request and returns its caller, or `None` if the path has no rule.
     async fn authorize(&self, path: &str, headers: &HeaderMap) -> Result<Option<Session>, Denial> {
         if !self.session.guard().has_tls() && self.session.guard().is_open() {

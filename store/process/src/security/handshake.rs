@@ -31,12 +31,19 @@ pub struct Accepted {
     pub stream: Stream,
     /// The caller, as identified by the handshake.
     pub session: Session,
-    _counted: Counted,
+    counted: Counted,
 }
 
 /// A guard that counts a connection against its source address until it is dropped.
 #[derive(Debug)]
 struct Counted(Arc<Guard>, IpAddr);
+
+impl Accepted {
+    /// Returns the stream, and a guard that keeps it counted against its source address.
+    pub(crate) fn into_parts(self) -> (Stream, impl Send + use<>) {
+        (self.stream, self.counted)
+    }
+}
 
 impl Guard {
     /// Performs the TLS handshake if the client starts one. A client that omits required TLS is
@@ -54,7 +61,7 @@ impl Guard {
         Some(Accepted {
             stream,
             session,
-            _counted: counted,
+            counted,
         })
     }
 

@@ -1,5 +1,7 @@
 //! Tests of the inbox's limits.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tinykv_raft::{
     Append, Entry, EntryId, GroupId, LogIndex, Message, MessageBody, Payload, PeerId, Term,
@@ -37,6 +39,12 @@ fn append(bytes: usize) -> PeerMessage {
     }
 }
 
+fn take(inbox: &Inbox<Map>) -> Vec<Item<Map>> {
+    let mut items = Vec::new();
+    inbox.take(&mut items);
+    items
+}
+
 fn request(inbox: &Inbox<Map>, waiter: u64) -> Result<(), Refused> {
     let (reply, _) = oneshot::channel();
     inbox.push_request(Event::Tick, WaiterId(waiter), reply)
@@ -44,30 +52,30 @@ fn request(inbox: &Inbox<Map>, waiter: u64) -> Result<(), Refused> {
 
 #[test]
 fn messages_over_the_limit_are_dropped_and_notices_are_not() {
-    let inbox = Inbox::<Map>::new();
+    let inbox = Inbox::<Map>::new(|| ());
     inbox.push_messages((0..10).map(|_| append(MESSAGE_BYTES_MAX / 8)));
     assert_eq!(inbox.dropped(), 3);
     inbox.push_notice(Event::Persisted(PersistToken(1)));
-    assert_eq!(inbox.take(Duration::ZERO).len(), 8);
+    assert_eq!(take(&inbox).len(), 8);
     inbox.push_messages([append(1)]);
     assert_eq!(inbox.dropped(), 3);
-    assert_eq!(inbox.take(Duration::ZERO).len(), 1);
+    assert_eq!(take(&inbox).len(), 1);
 }
 
 #[test]
 fn requests_over_the_limit_are_refused() {
-    let inbox = Inbox::<Map>::new();
+    let inbox = Inbox::<Map>::new(|| ());
     for waiter in 0..REQUESTS_MAX as u64 {
         assert_eq!(request(&inbox, waiter), Ok(()));
     }
     assert_eq!(request(&inbox, u64::MAX), Err(Refused::Full));
-    assert_eq!(inbox.take(Duration::ZERO).len(), REQUESTS_MAX);
+    assert_eq!(take(&inbox).len(), REQUESTS_MAX);
     assert_eq!(request(&inbox, u64::MAX), Ok(()));
 }
 
 #[test]
 fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
-    let inbox = Inbox::<Map>::new();
+    let inbox = Inbox::<Map>::new(|| ());
     let (reply, mut outcome) = oneshot::channel();
     let pushed = inbox.push_request(Event::Tick, WaiterId(1), reply);
     assert_eq!(pushed, Ok(()));
@@ -80,13 +88,13 @@ fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
     assert_eq!(outcome.try_recv(), Ok(refused));
     assert_eq!(request(&inbox, 2), Err(Refused::Closed));
     inbox.push_notice(Event::Tick);
-    assert!(inbox.take(Duration::ZERO).is_empty());
+    assert!(take(&inbox).is_empty());
     assert!(inbox.query(|_| ()).try_recv().is_err());
 }
 
 #[test]
 fn proposals_gather_until_a_sync_ends_and_other_requests_pass() {
-    let inbox = Inbox::<Map>::new();
+    let inbox = Inbox::<Map>::new(|| ());
     let propose = || {
         let waiter = WaiterId(1);
         let proposal = tinykv_replica::Proposal {
@@ -103,16 +111,41 @@ fn proposals_gather_until_a_sync_ends_and_other_requests_pass() {
             inbox.push_request(Event::Propose(proposal), waiter, oneshot::channel().0),
             Ok(())
         );
-        assert!(inbox.take(Duration::ZERO).is_empty());
+        assert!(take(&inbox).is_empty());
     };
     propose();
     assert_eq!(request(&inbox, 2), Ok(()));
-    assert_eq!(inbox.take(Duration::ZERO).len(), 1);
+    assert_eq!(take(&inbox).len(), 1);
     inbox.push_notice(Event::Persisted(PersistToken(1)));
-    assert_eq!(inbox.take(Duration::ZERO).len(), 2);
+    assert_eq!(take(&inbox).len(), 2);
     propose();
     inbox.release();
-    assert_eq!(inbox.take(Duration::ZERO).len(), 1);
+    assert_eq!(take(&inbox).len(), 1);
     propose();
     assert_eq!(inbox.close().len(), 1);
+}
+
+#[test]
+fn the_thread_is_woken_once_and_only_for_a_run_that_it_needs() {
+    let wakes = std::sync::Arc::new(AtomicU64::new(0));
+    let counted = std::sync::Arc::clone(&wakes);
+    let inbox = Inbox::<Map>::new(move || {
+        counted.fetch_add(1, Ordering::Relaxed);
+    });
+    let wakes_in_sleep = |awaits_log, event: Event| {
+        inbox.sleep(awaits_log, |may_block| {
+            assert!(may_block);
+            inbox.push_notice(event.clone());
+            inbox.push_notice(event);
+        });
+        assert_eq!(take(&inbox).len(), 2);
+        wakes.swap(0, Ordering::Relaxed)
+    };
+    let synced = || Event::Persisted(PersistToken(1));
+    assert_eq!(wakes_in_sleep(false, Event::Tick), 1);
+    assert_eq!(wakes_in_sleep(false, synced()), 0);
+    assert_eq!(wakes_in_sleep(true, synced()), 1);
+    inbox.push_notice(synced());
+    inbox.sleep(true, |may_block| assert!(!may_block));
+    assert_eq!(wakes.load(Ordering::Relaxed), 0, "it was awake");
 }

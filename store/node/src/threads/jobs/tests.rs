@@ -1,7 +1,6 @@
 //! Jobs on a machine that lacks space, descriptors or memory.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Call, Fault, SimEnv, SystemError};
@@ -41,7 +40,8 @@ impl Resolver for Alone {
 }
 
 impl Sink for Alone {
-    fn deliver(&self, _messages: Vec<tinykv_replica::PeerMessage>) {}
+    fn deliver(&self, _messages: std::vec::Drain<'_, tinykv_replica::PeerMessage>) {}
+    fn listen(&self, _lane: u8, _incoming: crate::transport::Incoming) {}
     fn unreachable(&self, _store: StoreId) {}
     fn dead(&self, _store: StoreId) {}
     fn fresh(&self, _store: StoreId) {}
@@ -77,7 +77,7 @@ impl Bench {
         let transport = Transport::new(
             (dir.identity().expect("established"), dir.record().starts()),
             Arc::new(Alone),
-            Arc::new(Alone),
+            (Arc::new(Alone), 1),
             Tasks::new(Handle::current(), fatal.clone()),
             NodeMetrics::default(),
             env.shared(),
@@ -90,7 +90,7 @@ impl Bench {
             files: files.expect("a folder"),
             snapshots: SnapshotSender::new(&transport, pool, 1 << 20),
             shards: Arc::new(Shards::new(
-                vec![Inbox::new()],
+                vec![Inbox::new(|| ())],
                 Arc::new(Throttle::new(1 << 20)),
                 Arc::default(),
             )),
@@ -119,9 +119,9 @@ impl Bench {
     async fn heard(&self) -> Vec<Event> {
         // The only thread comes to this after all else.
         self.jobs.pool.run(|| ()).await.expect("the pool runs");
-        let events = self.jobs.shards.inboxes()[0]
-            .take(Duration::ZERO)
-            .into_iter();
+        let mut items = Vec::new();
+        self.jobs.shards.inboxes()[0].take(&mut items);
+        let events = items.into_iter();
         events
             .map(|item| match item {
                 Item::Event(event) => event,
