@@ -76,7 +76,7 @@ impl WalThread {
     /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
         let mut maintained = self.env.now();
-        let mut idle_rounds = 0;
+        let (mut idle_rounds, mut merged) = (0, Merged::default());
         loop {
             let due = maintained
                 + match idle_rounds < IDLE_ROUNDS {
@@ -87,7 +87,7 @@ impl WalThread {
             let idle = taken.works.is_empty();
             if !idle {
                 idle_rounds = 0;
-                if self.write(taken.works).is_err() {
+                if self.write(taken.works, &mut merged).is_err() {
                     return;
                 }
             }
@@ -105,15 +105,15 @@ impl WalThread {
         }
     }
 
-    fn write(&mut self, works: Vec<WalWork>) -> Result<(), Stopped> {
-        let mut merged = Merged::default();
+    /// Writes and syncs `works`. `merged` is an empty buffer, and is left empty.
+    fn write(&mut self, works: Vec<WalWork>, merged: &mut Merged) -> Result<(), Stopped> {
         for work in works {
             merged.add(work);
         }
         if !merged.batch.is_empty() {
             let begun = self.env.now();
             self.metrics.latencies.on_sync_begun(begun);
-            self.append(&mut merged)?;
+            self.append(merged)?;
             self.sync()?;
             let taken = self.env.now().saturating_sub(begun);
             self.metrics.latencies.on_sync_ended(taken);
@@ -123,10 +123,11 @@ impl WalThread {
                 .observe(merged.batch.size() as f64);
             self.discard(installed_snapshots(&merged.batch));
         }
-        self.transport.send(merged.messages);
-        for (shard, token) in merged.tokens {
+        self.transport.send(merged.messages.drain(..));
+        while let Some((shard, token)) = merged.tokens.pop_first() {
             (self.notify)(Notice::Persisted(shard, token));
         }
+        merged.batch.records.clear();
         Ok(())
     }
 

@@ -89,7 +89,7 @@ pub trait LocalNode {
         groups: &'a [GroupId],
     ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>>;
     /// Proposes a command and waits for its outcome.
-    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Reply>>;
+    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'static, Outcome<Reply>>;
     /// Requests a read index from the group's leader.
     fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>>;
     /// Asks the group's leader for a membership change, a leadership transfer, a split or a merge.

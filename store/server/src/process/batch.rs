@@ -10,7 +10,9 @@
 mod command;
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -61,9 +63,27 @@ pub(crate) struct Batch {
     is_group_full: bool,
     /// Calls that were received but not yet started.
     waiting: VecDeque<(u64, Option<Asked>)>,
-    running: FuturesUnordered<BoxFuture<'static, Done>>,
+    running: FuturesUnordered<Running>,
     /// Total cost of the running calls.
     cost: usize,
+}
+
+/// A call in flight.
+struct Running {
+    id: u64,
+    cost: usize,
+    answer: BoxFuture<'static, Option<Answer>>,
+}
+
+impl Future for Running {
+    type Output = Done;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Done> {
+        let (id, cost) = (self.id, self.cost);
+        self.answer
+            .poll_unpin(context)
+            .map(|answer| Done { id, cost, answer })
+    }
 }
 
 /// A completed call.
@@ -150,15 +170,11 @@ impl Batch {
             };
             let cost = cost(asked.as_ref());
             self.cost += cost;
-            let services = Arc::clone(&self.services);
-            let call = async move {
-                let answer = match asked {
-                    Some(asked) => services.execute(asked).await,
-                    None => None,
-                };
-                Done { id, cost, answer }
+            let answer = match asked {
+                Some(asked) => Arc::clone(&self.services).execute(asked),
+                None => std::future::ready(None).boxed(),
             };
-            self.running.push(call.boxed());
+            self.running.push(Running { id, cost, answer });
         }
     }
 
@@ -166,6 +182,9 @@ impl Batch {
     fn group(&mut self, first: Done) -> BatchCommandsResponse {
         let mut group = BatchCommandsResponse::default();
         let calls_max = (self.running.len() / GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);
+        let expected = calls_max.min(self.running.len() + 1);
+        group.responses.reserve_exact(expected);
+        group.request_ids.reserve_exact(expected);
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(done) = next {

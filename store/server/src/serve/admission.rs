@@ -106,7 +106,8 @@ impl Admission {
                 _budget: permit,
                 _room: room,
             }),
-            () = sleep(patience.min(WAIT_MAX)) => Err(RegionError::Busy {
+            // The block defers the timer's allocation until the command has to wait.
+            () = async { sleep(patience.min(WAIT_MAX)).await } => Err(RegionError::Busy {
                 reason: shortage(self.lsm.pressure()),
                 wait: COME_BACK,
             }),

@@ -15,7 +15,7 @@ use tinykv_node::handle::Target as Address;
 use tinykv_raft::Term;
 use tinykv_replica::{Answer, Doubt, Outcome, StoreId};
 
-use super::admission::frees_space;
+use super::admission::{Permit, frees_space};
 use super::metrics::Kind;
 use super::read::addressed;
 use super::routing::{RegionError, Target};
@@ -124,20 +124,22 @@ impl Calls {
             answer_by: if is_open { Duration::MAX } else { deadline },
             ..addressed(target, deadline)
         };
-        let (proposer, commit) = (
-            Arc::clone(platform),
+        let mut outcome = platform.propose(address, envelope);
+        if is_open {
+            let platform = Arc::clone(platform);
+            outcome = Box::pin(outcome.inspect(move |outcome| {
+                if matches!(outcome, Outcome::Ok(_)) && platform.now() > deadline {
+                    tinykv_machine::probe::hit("commit_applied_after_its_deadline");
+                }
+            }));
+        }
+        let held = (
+            permit,
             commit.filter(|_| !planted(Mutant::CommitClosedEarly)),
         );
         let proposal = Proposal {
             platform: platform.as_ref(),
-            outcome: Some(Box::pin(async move {
-                let _held = (permit, commit);
-                let outcome = proposer.propose(address, envelope).await;
-                if is_open && matches!(outcome, Outcome::Ok(_)) && proposer.now() > deadline {
-                    tinykv_machine::probe::hit("commit_applied_after_its_deadline");
-                }
-                outcome
-            })),
+            pending: Some((outcome, held)),
         };
         let outcome = match is_open {
             false => proposal.outcome().await,
@@ -164,21 +166,31 @@ impl Calls {
 /// outcome.
 struct Proposal<'a> {
     platform: &'a dyn Platform,
-    outcome: Option<PlatformFuture<'static, Outcome<Reply>>>,
+    pending: Option<(PlatformFuture<'static, Outcome<Reply>>, Held)>,
 }
+
+/// The reservations that last until a command's outcome is known.
+type Held = (Permit, Option<Guard>);
 
 impl Proposal<'_> {
     async fn outcome(mut self) -> Outcome<Reply> {
-        let outcome = self.outcome.as_mut().expect("it is awaited once").await;
-        self.outcome = None;
+        let outcome = self
+            .pending
+            .as_mut()
+            .expect("it is awaited once")
+            .0
+            .as_mut()
+            .await;
+        self.pending = None;
         outcome
     }
 }
 
 impl Drop for Proposal<'_> {
     fn drop(&mut self) {
-        if let Some(outcome) = self.outcome.take() {
-            self.platform.spawn("write", Box::pin(outcome.map(drop)));
+        if let Some((outcome, held)) = self.pending.take() {
+            self.platform
+                .spawn("write", Box::pin(outcome.map(|_| drop(held))));
         }
     }
 }

@@ -200,9 +200,14 @@ impl LocalNode for SimPlatform {
         })
     }
 
-    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Applied>> {
-        let (writes, mark) = (Arc::clone(&self.writes), self.writes.current());
-        self.syscalls.request(move |waiter| {
+    fn propose(
+        &self,
+        target: Target,
+        command: Command,
+    ) -> PlatformFuture<'static, Outcome<Applied>> {
+        let (writes, syscalls) = (Arc::clone(&self.writes), Arc::clone(&self.syscalls));
+        let mark = writes.current();
+        let event = move |waiter| {
             if let Some(mark) = mark {
                 writes.on_proposed(waiter, mark);
             }
@@ -215,7 +220,8 @@ impl LocalNode for SimPlatform {
                 answer_by: target.answer_by,
                 waiter,
             })
-        })
+        };
+        Box::pin(async move { syscalls.request(event).await })
     }
 
     fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Applied>> {

@@ -88,8 +88,9 @@ impl LocalNode for NodePlatform {
         Box::pin(self.node.statuses_of(groups))
     }
 
-    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'_, Outcome<Reply>> {
-        Box::pin(self.node.propose(target, command))
+    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'static, Outcome<Reply>> {
+        let node = self.node.clone();
+        Box::pin(async move { node.propose(target, command).await })
     }
 
     fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>> {

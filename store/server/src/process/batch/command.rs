@@ -1,12 +1,13 @@
 //! Executes one call from a `BatchCommands` stream.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt;
+use futures::future::{BoxFuture, FutureExt, ready};
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::process::services::Services;
 use crate::serve::ErrorFields;
@@ -17,97 +18,92 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Services {
     /// Executes one call and returns a response of the same type, or `None` if there is no call.
-    pub(super) async fn execute(&self, asked: Asked) -> Option<Answer> {
-        Some(match asked {
-            Asked::Get(request) => Answer::Get(self.respond_on_stream(request).await),
-            Asked::Scan(request) => Answer::Scan(self.respond_on_stream(request).await),
-            Asked::Prewrite(request) => Answer::Prewrite(self.respond_on_stream(request).await),
-            Asked::Commit(request) => Answer::Commit(self.respond_on_stream(request).await),
-            Asked::BatchGet(request) => Answer::BatchGet(self.respond_on_stream(request).await),
-            Asked::BatchRollback(request) => {
-                Answer::BatchRollback(self.respond_on_stream(request).await)
-            }
-            Asked::TxnHeartBeat(request) => {
-                Answer::TxnHeartBeat(self.respond_on_stream(request).await)
-            }
+    pub(super) fn execute(self: Arc<Self>, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
+        match asked {
+            Asked::Get(request) => self.respond_on_stream(request, Answer::Get),
+            Asked::Scan(request) => self.respond_on_stream(request, Answer::Scan),
+            Asked::Prewrite(request) => self.respond_on_stream(request, Answer::Prewrite),
+            Asked::Commit(request) => self.respond_on_stream(request, Answer::Commit),
+            Asked::BatchGet(request) => self.respond_on_stream(request, Answer::BatchGet),
+            Asked::BatchRollback(request) => self.respond_on_stream(request, Answer::BatchRollback),
+            Asked::TxnHeartBeat(request) => self.respond_on_stream(request, Answer::TxnHeartBeat),
             Asked::CheckTxnStatus(request) => {
-                Answer::CheckTxnStatus(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::CheckTxnStatus)
             }
-            Asked::Cleanup(request) => Answer::Cleanup(self.respond_on_stream(request).await),
+            Asked::Cleanup(request) => self.respond_on_stream(request, Answer::Cleanup),
             Asked::CheckSecondaryLocks(request) => {
-                Answer::CheckSecondaryLocks(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::CheckSecondaryLocks)
             }
             Asked::PessimisticLock(request) => {
-                Answer::PessimisticLock(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::PessimisticLock)
             }
             Asked::PessimisticRollback(request) => {
-                Answer::PessimisticRollback(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::PessimisticRollback)
             }
-            Asked::ScanLock(request) => Answer::ScanLock(self.respond_on_stream(request).await),
-            Asked::ResolveLock(request) => {
-                Answer::ResolveLock(self.respond_on_stream(request).await)
-            }
-            Asked::DeleteRange(request) => {
-                Answer::DeleteRange(self.respond_on_stream(request).await)
-            }
-            Asked::RawGet(request) => Answer::RawGet(self.respond_on_stream(request).await),
-            Asked::RawBatchGet(request) => {
-                Answer::RawBatchGet(self.respond_on_stream(request).await)
-            }
-            Asked::RawPut(request) => Answer::RawPut(self.respond_on_stream(request).await),
-            Asked::RawBatchPut(request) => {
-                Answer::RawBatchPut(self.respond_on_stream(request).await)
-            }
-            Asked::RawDelete(request) => Answer::RawDelete(self.respond_on_stream(request).await),
+            Asked::ScanLock(request) => self.respond_on_stream(request, Answer::ScanLock),
+            Asked::ResolveLock(request) => self.respond_on_stream(request, Answer::ResolveLock),
+            Asked::DeleteRange(request) => self.respond_on_stream(request, Answer::DeleteRange),
+            Asked::RawGet(request) => self.respond_on_stream(request, Answer::RawGet),
+            Asked::RawBatchGet(request) => self.respond_on_stream(request, Answer::RawBatchGet),
+            Asked::RawPut(request) => self.respond_on_stream(request, Answer::RawPut),
+            Asked::RawBatchPut(request) => self.respond_on_stream(request, Answer::RawBatchPut),
+            Asked::RawDelete(request) => self.respond_on_stream(request, Answer::RawDelete),
             Asked::RawBatchDelete(request) => {
-                Answer::RawBatchDelete(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::RawBatchDelete)
             }
-            Asked::RawScan(request) => Answer::RawScan(self.respond_on_stream(request).await),
+            Asked::RawScan(request) => self.respond_on_stream(request, Answer::RawScan),
             Asked::RawDeleteRange(request) => {
-                Answer::RawDeleteRange(self.respond_on_stream(request).await)
+                self.respond_on_stream(request, Answer::RawDeleteRange)
             }
-            Asked::RawBatchScan(request) => {
-                Answer::RawBatchScan(self.respond_on_stream(request).await)
-            }
-            Asked::Empty(request) => {
+            Asked::RawBatchScan(request) => self.respond_on_stream(request, Answer::RawBatchScan),
+            Asked::Empty(request) => Box::pin(async move {
                 let delay = Duration::from_millis(request.delay_time).min(DELAY_MAX);
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
                 let test_id = request.test_id;
-                Answer::Empty(pb::BatchCommandsEmptyResponse { test_id })
-            }
-            other => return unserved(&other),
-        })
+                Some(Answer::Empty(pb::BatchCommandsEmptyResponse { test_id }))
+            }),
+            other => ready(unserved(&other)).boxed(),
+        }
     }
 
     /// Serves a call and converts a failure status, such as unreadable data, into an error in the
     /// response. A status would end the stream for all calls on it.
     ///
     /// The future is boxed, so that a get does not carry and copy the state of the largest call.
-    fn respond_on_stream<C: Call>(&self, call: C) -> impl Future<Output = C::Response>
+    fn respond_on_stream<C: Call + Send + 'static>(
+        self: Arc<Self>,
+        call: C,
+        wrap: fn(C::Response) -> Answer,
+    ) -> BoxFuture<'static, Option<Answer>>
     where
         Services: AsRef<C::Service>,
     {
-        Box::pin(self.answer(call)).unwrap_or_else(|status| {
-            if matches!(
-                status.code(),
-                Code::PermissionDenied | Code::Unauthenticated
-            ) {
-                // Return no region error, because clients would retry the call.
-                return C::Response::from(ErrorFields {
-                    region_error: None,
-                    text: status.message().to_owned(),
-                });
-            }
-            C::Response::from(ErrorFields {
-                region_error: Some(errorpb::Error {
-                    message: status.message().to_owned(),
-                    ..errorpb::Error::default()
-                }),
-                text: String::new(),
-            })
+        Box::pin(async move {
+            let response = self.answer(call).await;
+            Some(wrap(
+                response.unwrap_or_else(|status| error_fields(&status).into()),
+            ))
         })
+    }
+}
+
+fn error_fields(status: &Status) -> ErrorFields {
+    let message = status.message().to_owned();
+    match status.code() {
+        // Return no region error, because clients would retry the call.
+        Code::PermissionDenied | Code::Unauthenticated => ErrorFields {
+            region_error: None,
+            text: message,
+        },
+        _ => ErrorFields {
+            region_error: Some(errorpb::Error {
+                message,
+                ..errorpb::Error::default()
+            }),
+            text: String::new(),
+        },
     }
 }
 
