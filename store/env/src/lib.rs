@@ -140,6 +140,17 @@ pub trait File: Send + Sync + Debug {
     /// short.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Like [`File::read_exact_at`], but does not wait for the data to arrive from a disk. Returns
+    /// whether it filled `buf`; if not, the contents of `buf` are unspecified.
+    ///
+    /// It returns `false` if any of the bytes is not in the operating system's cache, if the system
+    /// cannot read without waiting, and on any error. The caller then reads with `read_exact_at`,
+    /// which reports the error. The system may start to load the missing bytes meanwhile.
+    #[must_use]
+    fn try_read_exact_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Writes all of `buf` at `offset`, extending the file as needed.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 

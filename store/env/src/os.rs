@@ -2,10 +2,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::{Call, DirEntry, DirLock, Env, File, FileHandle, failed_call};
@@ -155,6 +157,8 @@ impl Env for OsEnv {
 struct OsFile {
     file: fs::File,
     path: PathBuf,
+    /// Whether the kernel, the file system or a system call filter has refused `RWF_NOWAIT`.
+    lacks_nowait: AtomicBool,
 }
 
 impl File for OsFile {
@@ -182,6 +186,38 @@ impl File for OsFile {
         self.file
             .read_exact_at(buf, offset)
             .map_err(|e| failed_call(Call::Read, &self.path, &e))
+    }
+
+    fn try_read_exact_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        if self.lacks_nowait.load(Ordering::Relaxed) || i64::try_from(offset).is_err() {
+            return false;
+        }
+        let vector = libc::iovec {
+            iov_base: buf.as_mut_ptr().cast(),
+            iov_len: buf.len(),
+        };
+        // Not every C library wraps `preadv2`. The kernel takes the offset in two words, and
+        // ignores the second where one word holds it.
+        // SAFETY: the descriptor is open, and the one vector describes a live, writable slice.
+        let read = unsafe {
+            libc::syscall(
+                libc::SYS_preadv2,
+                libc::c_long::from(self.file.as_raw_fd()),
+                &raw const vector,
+                1_usize,
+                offset as libc::c_ulong,
+                (offset >> 32) as libc::c_ulong,
+                libc::c_long::from(libc::RWF_NOWAIT),
+            )
+        };
+        if let Ok(read) = usize::try_from(read) {
+            return read == buf.len();
+        }
+        let errno = io::Error::last_os_error().raw_os_error();
+        if let Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EPERM) = errno {
+            self.lacks_nowait.store(true, Ordering::Relaxed);
+        }
+        false
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
@@ -245,6 +281,7 @@ fn open(call: Call, path: &Path, options: &OpenOptions) -> io::Result<FileHandle
     Ok(Arc::new(OsFile {
         file,
         path: path.to_owned(),
+        lacks_nowait: AtomicBool::new(false),
     }))
 }
 

@@ -33,6 +33,9 @@ use fault::Faults;
 
 pub use fault::{Fault, SystemError};
 
+/// One in this many calls of [`File::try_read_exact_at`] would have to wait for the disk.
+const UNCACHED_ONE_IN: u64 = 3;
+
 /// The effect of a crash on unsynced data and directory entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashMode {
@@ -74,6 +77,9 @@ pub struct SimEnv {
 struct Machine {
     disk: Disk,
     random: Prng,
+    /// Decides which reads miss the page cache. It is separate, so that those reads do not change
+    /// the machine's other random choices.
+    page_cache: Prng,
     now: Duration,
     wall_clock: Duration,
     /// The number of I/O operations so far that could change the disk.
@@ -105,6 +111,7 @@ impl SimEnv {
             machine: Arc::new(Mutex::new(Machine {
                 disk: Disk::default(),
                 random: Prng::new(seed),
+                page_cache: Prng::new(seed).fork(),
                 now: Duration::ZERO,
                 wall_clock: Duration::from_secs(1_700_000_000),
                 io_count: 0,
@@ -496,6 +503,11 @@ impl File for SimFile {
             ));
         }
         Ok(())
+    }
+
+    fn try_read_exact_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        let would_block = self.env.machine.lock().page_cache.chance(UNCACHED_ONE_IN);
+        !would_block && self.read_exact_at(buf, offset).is_ok()
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -41,6 +41,23 @@ fn files_can_be_written_read_renamed_and_linked() {
 }
 
 #[test]
+fn a_read_that_does_not_wait_returns_all_bytes_or_none() {
+    const FAR: u64 = (1 << 32) + 3;
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let file = OsEnv.create(&dir.path().join("f")).expect("create");
+    file.write_at(b"close", 3).expect("write");
+    file.write_at(b"afar!", FAR).expect("write");
+    let mut buf = [0; 5];
+    // The file system decides whether such reads work, but it does so for the whole file.
+    let is_supported = file.try_read_exact_at(&mut buf, 3);
+    assert!(!is_supported || &buf == b"close");
+    assert!(!file.try_read_exact_at(&mut buf, FAR + 1), "too short");
+    assert!(!file.try_read_exact_at(&mut buf, u64::MAX), "no offset");
+    assert_eq!(file.try_read_exact_at(&mut buf, FAR), is_supported);
+    assert!(!is_supported || &buf == b"afar!");
+}
+
+#[test]
 fn a_directory_is_locked_until_the_lock_is_dropped() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let lock = OsEnv.lock_dir(dir.path()).expect("lock");

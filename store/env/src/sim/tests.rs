@@ -315,3 +315,25 @@ fn a_broken_promise_spares_files_in_which_nothing_was_promised() {
     env.crash(CrashMode::KeepAll);
     assert!(!env.has_broken_promise());
 }
+
+#[test]
+fn the_seed_decides_which_reads_would_block() {
+    let outcomes = |seed| -> Vec<bool> {
+        let env = SimEnv::new(seed);
+        let file = env.create(Path::new("f")).expect("create");
+        file.write_at(b"hello", 0).expect("write");
+        let read = |_| {
+            let mut buf = [0; 4];
+            assert!(!file.try_read_exact_at(&mut buf, 2), "beyond the end");
+            let is_read = file.try_read_exact_at(&mut buf, 1);
+            assert!(!is_read || &buf == b"ello");
+            is_read
+        };
+        let outcomes = (0..50).map(read).collect();
+        assert_eq!(env.random_u64(), SimEnv::new(seed).random_u64());
+        outcomes
+    };
+    assert_eq!(outcomes(1), outcomes(1));
+    assert_ne!(outcomes(1), outcomes(2));
+    assert!(outcomes(1).contains(&true) && outcomes(1).contains(&false));
+}
