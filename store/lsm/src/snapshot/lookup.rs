@@ -10,7 +10,7 @@ use crate::key;
 use crate::table::{Fetch, Getter, Lookup};
 use crate::version::TableFile;
 
-/// The result of a lookup that performs no I/O.
+/// The result of a lookup that does not wait for a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cached {
     /// The key has this value.
@@ -40,6 +40,20 @@ impl Snapshot {
     /// Fails if a cached block is corrupt.
     pub fn get_cached(&self, key: &[u8]) -> Result<Cached, LsmError> {
         self.lookup(key, Fetch::CacheOnly)
+    }
+
+    /// Like [`Snapshot::get_cached`], but also reads, verifies and caches the filter, index and data
+    /// blocks that the operating system has in memory. A table that is not open yields
+    /// [`Cached::NeedsRead`], and so does a block above 256 KiB.
+    ///
+    /// The operating system may start to load a missing block, and may briefly wait while it does.
+    /// A thread that must never wait uses `get_cached`.
+    ///
+    /// # Errors
+    /// Fails if a block is corrupt. An I/O error yields `NeedsRead`, and [`Snapshot::get`] reports
+    /// it.
+    pub fn try_get(&self, key: &[u8]) -> Result<Cached, LsmError> {
+        self.lookup(key, Fetch::NoWait)
     }
 
     /// Prefetches the memory for a later lookup of `key`. Lookups mostly wait for memory, and
@@ -162,7 +176,7 @@ impl<'a> Asked<'a> {
         if self.cover > file.meta().largest_sequence {
             return Ok(());
         }
-        if fetch == Fetch::CacheOnly && file.opened().is_none() {
+        if !fetch.may_wait() && file.opened().is_none() {
             self.answer = Some(Cached::NeedsRead);
             return Ok(());
         }

@@ -24,6 +24,23 @@ impl Medium {
         }
     }
 
+    /// Like [`Medium::read`], but returns `false` instead of waiting for a disk or failing. It does
+    /// not open a closed file, because that may wait too.
+    pub(super) fn try_read(
+        &self,
+        source: &TableSource,
+        files: &OpenFiles,
+        into: &mut [u8],
+        offset: u64,
+    ) -> bool {
+        match self {
+            Medium::Disk(_) => files
+                .opened(source.number)
+                .is_some_and(|file| file.try_read_exact_at(into, offset)),
+            Medium::Memory(_) => self.read(source, files, into, offset).is_ok(),
+        }
+    }
+
     pub(super) fn read(
         &self,
         source: &TableSource,

@@ -48,7 +48,7 @@ impl OpenFiles {
         number: u64,
         open: impl Fn() -> io::Result<FileHandle>,
     ) -> io::Result<FileHandle> {
-        if let Some(file) = self.files.get(&number) {
+        if let Some(file) = self.opened(number) {
             return Ok(file);
         }
         let file = match open() {
@@ -61,6 +61,11 @@ impl OpenFiles {
         // Two readers may open the file concurrently, and either handle works.
         self.files.insert(number, file.clone());
         Ok(file)
+    }
+
+    /// Returns the file with this number if it is open.
+    pub(crate) fn opened(&self, number: u64) -> Option<FileHandle> {
+        self.files.get(&number)
     }
 
     /// Closes the file, so that its space is free once its name is removed.

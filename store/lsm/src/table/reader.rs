@@ -21,17 +21,34 @@ use crate::key::{self, Kind};
 use crate::memtable::Found;
 use crate::tombstone::Fragments;
 
+/// Maximum size of a block that [`Fetch::NoWait`] reads, in bytes. Verifying and uncompressing a
+/// larger one would itself delay the calling thread.
+const NO_WAIT_BYTES_MAX: u32 = 256 << 10;
+
 /// The cache policy for reading blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetch {
     /// Reads only from the cache.
     CacheOnly,
+    /// Like `Read`, but reads from the file only what the operating system has in memory.
+    NoWait,
     /// Reads from the cache or the file, and caches blocks read from the file.
     Read,
     /// Reads from the cache or the file without filling the cache. Used by compactions.
     ReadOnce,
     /// Reads from the file, bypassing the cache. Used for verification.
     FileOnly,
+}
+
+impl Fetch {
+    /// Returns whether the read may wait for a disk. Only such a read always yields its block.
+    pub(crate) fn may_wait(self) -> bool {
+        !matches!(self, Fetch::CacheOnly | Fetch::NoWait)
+    }
+
+    fn fills_cache(self) -> bool {
+        matches!(self, Fetch::Read | Fetch::NoWait)
+    }
 }
 
 /// The result of looking up a key in a table.
@@ -290,7 +307,7 @@ impl Table {
         Ok(())
     }
 
-    /// Returns a data or index block. `fetch` must not be [`Fetch::CacheOnly`].
+    /// Returns a data or index block. `fetch` must be one that [may wait](Fetch::may_wait).
     pub(super) fn block(&self, handle: Handle, fetch: Fetch) -> Result<Arc<Block>, LsmError> {
         self.try_block(handle, fetch)?
             .ok_or_else(|| LsmError::corruption(self.path(), handle.offset, "not in the cache"))
@@ -327,13 +344,11 @@ impl Table {
         {
             return Ok(Some(block));
         }
-        if fetch == Fetch::CacheOnly {
+        let Some(bytes) = self.read_uncached(handle, fetch, read)? else {
             return Ok(None);
-        }
-        self.check_inside(handle)?;
-        let bytes = self.unframe(read(self)?, handle)?;
+        };
         let block = Arc::new(Block::parse(bytes).map_err(|m| self.corrupt(handle, m))?);
-        if fetch == Fetch::Read {
+        if fetch.fills_cache() {
             self.cache.insert(cache_key, Cached::Block(block.clone()));
         }
         Ok(Some(block))
@@ -350,15 +365,44 @@ impl Table {
         {
             return Ok(Some(filter));
         }
-        if fetch == Fetch::CacheOnly {
+        let read = |table: &Table| table.read_framed(handle);
+        let Some(bytes) = self.read_uncached(handle, fetch, read)? else {
             return Ok(None);
-        }
-        let bytes = self.read(handle)?;
+        };
         let filter = Arc::new(Filter::parse(&bytes).map_err(|m| self.corrupt(handle, m))?);
-        if fetch == Fetch::Read {
+        if fetch.fills_cache() {
             self.cache.insert(cache_key, Cached::Filter(filter.clone()));
         }
         Ok(Some(filter))
+    }
+
+    /// Reads and verifies a block that the cache lacks, or returns `None` if `fetch` forbids the
+    /// wait. `read` returns the framed block, and may wait.
+    fn read_uncached(
+        &self,
+        handle: Handle,
+        fetch: Fetch,
+        read: impl FnOnce(&Table) -> Result<Bytes, LsmError>,
+    ) -> Result<Option<Bytes>, LsmError> {
+        if fetch == Fetch::CacheOnly {
+            return Ok(None);
+        }
+        self.check_inside(handle)?;
+        let framed = match fetch {
+            Fetch::NoWait => self.try_read_framed(handle),
+            _ => Some(read(self)?),
+        };
+        framed.map(|it| self.unframe(it, handle)).transpose()
+    }
+
+    fn try_read_framed(&self, handle: Handle) -> Option<Bytes> {
+        if handle.len > NO_WAIT_BYTES_MAX {
+            return None;
+        }
+        let mut bytes = vec![0; handle.len as usize + BLOCK_TRAILER_BYTES];
+        self.medium
+            .try_read(&self.source, &self.cache.files, &mut bytes, handle.offset)
+            .then(|| Bytes::from(bytes))
     }
 
     /// Reads and verifies a block.

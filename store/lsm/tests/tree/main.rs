@@ -20,6 +20,7 @@ mod faults;
 mod limits;
 mod middle;
 mod model;
+mod page_cache;
 mod reclaim;
 mod rewrites;
 mod small_tables;

@@ -478,8 +478,12 @@ fn check_gets(snapshot: &Snapshot, map: &Map, random: &mut Prng, keys: u64, what
         let key = key(random, keys);
         let expected = map.get(&key);
         let cached = snapshot.get_cached(&key).expect("get_cached");
+        let tried = snapshot.try_get(&key).expect("try_get");
         let got = snapshot.get(&key).expect("get");
         assert_eq!(got.as_ref(), expected, "{what}: get {key:?}");
+        let answer = got.map_or(Cached::Missing, Cached::Found);
+        let is_right = tried == answer || tried == Cached::NeedsRead;
+        assert!(is_right, "{what}: try_get {key:?} is {tried:?}");
         match cached {
             Cached::NeedsRead => {}
             Cached::Found(value) => assert_eq!(Some(&value), expected, "{what}: cached {key:?}"),
