@@ -3,6 +3,7 @@
 //! * [`space`] maps users' keys to engine keys, and [`limits`] bounds requests.
 //! * [`raw`] turns a request on raw keys into a command, and answers raw reads from a snapshot.
 //! * [`mvcc`] answers the reads of MVCC transactions from a snapshot.
+//! * [`batch`] reads several keys for both, from memory and then from disk.
 //! * [`apply`] executes committed commands, under the driver of `tinykv-replica`.
 //!
 //! The crate is pure: it uses no file, thread, clock or randomness, and `.ci/check_workspace.py` checks
@@ -10,6 +11,7 @@
 //! the same log hold the same data.
 
 pub mod apply;
+pub mod batch;
 pub mod limits;
 pub mod mvcc;
 pub mod probe;

@@ -17,6 +17,7 @@ use tinykv_lsm::{Cached, LsmError, Snapshot};
 use tinykv_replica::{KeyRange, ReadError, Region, RegionState};
 
 use crate::apply::MachineState;
+use crate::batch::Progress;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::space::{self, Space};
 
@@ -61,7 +62,8 @@ pub enum Unanswered {
 /// Whether a read may access the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Read only from memory, and fail with [`Unanswered::NotCached`] if the data is not there.
+    /// Read only from memory, which includes the operating system's cache, and fail with
+    /// [`Unanswered::NotCached`] if the data is not there.
     Memory,
     /// Read from disk if necessary.
     Disk,
@@ -154,22 +156,28 @@ impl View<'_> {
         space: Space,
         keys: &[Bytes],
     ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
+        self.resume_batch_get(space, keys, &Progress::default())
+    }
+
+    /// Like [`View::batch_get`], but a read from disk continues the preceding read from memory.
+    pub fn resume_batch_get(
+        &self,
+        space: Space,
+        keys: &[Bytes],
+        progress: &Progress<Option<Bytes>>,
+    ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
         let mut time = None;
-        let mut found = Vec::new();
-        let mut bytes = 0;
-        for key in keys {
-            let Some(stored) = self.stored(space, key)? else {
-                continue;
-            };
-            if let Some(value) = self.live(&stored, &mut time)? {
-                bytes += key.len() + value.payload.len() + PAIR_OVERHEAD;
-                if bytes > ANSWER_BYTES_MAX {
-                    return Err(Unanswered::TooLong);
-                }
-                found.push((key.clone(), value.payload));
-            }
-        }
-        Ok(found)
+        let read = |key: &[u8]| match self.stored(space, key)? {
+            Some(stored) => Ok(self.live(&stored, &mut time)?.map(|value| value.payload)),
+            None => Ok(None),
+        };
+        let size = |key: &[u8], value: &Option<Bytes>| {
+            let value = value.as_ref();
+            value.map_or(0, |value| key.len() + value.len() + PAIR_OVERHEAD)
+        };
+        let values = progress.read(self, keys, read, size)?;
+        let pairs = values.filter_map(|(key, value)| value.map(|value| (key.clone(), value)));
+        Ok(pairs.collect())
     }
 
     /// Scans the live keys of a range, clamped to the region.
@@ -306,7 +314,7 @@ impl View<'_> {
     pub(crate) fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
         match self.depth {
             Depth::Disk => Ok(self.snapshot.get(engine_key)?),
-            Depth::Memory => match self.snapshot.get_cached(engine_key)? {
+            Depth::Memory => match self.snapshot.try_get(engine_key)? {
                 Cached::Found(value) => Ok(Some(value)),
                 Cached::Missing => Ok(None),
                 Cached::NeedsRead => Err(Unanswered::NotCached),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Operation, Reply};
+use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::mvcc::{KeyRange, Shown};
 use tinykv_machine::raw::plan;
@@ -56,20 +57,15 @@ impl MvccService {
         let wanted = Wanted::Keys(keys.clone());
         self.await_commits(to, reader.version, &wanted).await?;
         let asked = keys.clone();
+        let progress = Progress::default();
         let read = move |view: &View<'_>| -> Result<Vec<_>, Unanswered> {
             view.check_version(reader.version)?;
-            let mut bytes = 0;
-            let see = |key: &Bytes| {
-                let shown = view.see(&reader, key)?;
-                if let Shown::Value(value, _) = &shown {
-                    bytes += key.len() + value.len();
-                }
-                match bytes > limits::ANSWER_BYTES_MAX {
-                    true => Err(Unanswered::TooLong),
-                    false => Ok((key.clone(), shown)),
-                }
+            let size = |key: &[u8], shown: &Shown| match shown {
+                Shown::Value(value, _) => key.len() + value.len(),
+                Shown::Nothing | Shown::Locked(_) => 0,
             };
-            keys.iter().map(see).collect()
+            let shown = progress.read(view, &keys, |key| view.see(&reader, key), size)?;
+            Ok(shown.map(|(key, shown)| (key.clone(), shown)).collect())
         };
         self.read(
             &to.target,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply, Swap};
+use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::raw::ranges::{Checksum, Each, Range};
 use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Values};
@@ -68,12 +69,13 @@ impl RawService {
             space.check_key(key)?;
         }
         let (inside, asked) = (keys.clone(), keys.clone());
+        let progress = Progress::default();
         self.read(
             &to.target,
             to.deadline,
             First::Memory,
             move |region| inside_region(space, region, &inside),
-            move |view| view.batch_get(space, &keys),
+            move |view| view.resume_batch_get(space, &keys, &progress),
             |found, traffic| load::on_batch_get(traffic, space, &asked, found),
         )
         .await

@@ -32,7 +32,7 @@ const SHOWN_REGIONS_MAX: usize = 64;
 /// The way a read is first attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum First {
-    /// From memory on the calling thread, falling back to disk if necessary.
+    /// From memory or the page cache on the calling thread, falling back to disk if necessary.
     Memory,
     /// On a thread that may block on disk I/O.
     Disk,

@@ -224,6 +224,37 @@ fn a_value_that_expired_only_by_our_own_clock_is_not_decided() {
     assert_eq!(gone.expect("decided"), None);
 }
 
+#[test]
+fn a_batch_reads_from_disk_only_what_it_has_just_missed() {
+    let tree = Tree::new(region(b"", b""), 0, &Values::new());
+    let keys = ["a", "B", "c", "D"].map(Bytes::from);
+    let progress = Progress::default();
+    // Returns the keys that were looked up, and the results. Capital keys are not in memory.
+    let read = |depth| {
+        let mut looked_up = String::new();
+        let look_up = |key: &[u8]| {
+            looked_up.push(key[0].into());
+            match depth == Depth::Memory && key[0].is_ascii_uppercase() {
+                true => Err(Unanswered::NotCached),
+                false => Ok(char::from(key[0])),
+            }
+        };
+        let results = tree.view(depth, |view| {
+            let results = progress.read(view, &keys, look_up, |_, _| 1);
+            results.map(|it| it.map(|(_, result)| result).collect::<String>())
+        });
+        format!("{looked_up}: {results:?}")
+    };
+    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
+    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
+    assert_eq!(read(Depth::Disk), r#"BD: Ok("aBcD")"#);
+    assert_eq!(read(Depth::Disk), r#"aBcD: Ok("aBcD")"#);
+    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
+    let mut batch = WriteBatch::new();
+    tree.lsm.write(batch.put("a", "newer")).expect("write");
+    assert_eq!(read(Depth::Disk), r#"aBcD: Ok("aBcD")"#);
+}
+
 /// Pinned: clients compare these sums with those of other clusters.
 #[test]
 fn a_checksum_covers_live_pairs_in_any_order() {

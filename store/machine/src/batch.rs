@@ -1,0 +1,78 @@
+//! Reads of several keys, first from memory and then from disk.
+//!
+//! The read from memory tries every key, so the operating system starts to load the missing blocks
+//! side by side. The read from disk then looks up only the keys that were missed.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use tinykv_lsm::Sequence;
+
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::raw::read::{Depth, Unanswered, View};
+
+/// Maximum number of keys read at [`Depth::Memory`]. Each may need blocks to be verified and
+/// uncompressed, so more would delay the other tasks of the calling thread.
+const MEMORY_KEYS_MAX: usize = 256;
+
+/// The results of a read from memory that missed some of its keys. They serve only the next read,
+/// and only if it is from disk. That read must have the same keys and the same snapshot.
+#[derive(Clone, Debug)]
+pub struct Progress<T>(RefCell<Option<Partial<T>>>);
+
+#[derive(Clone, Debug)]
+struct Partial<T> {
+    /// The sequence number of the snapshot that was read.
+    sequence: Sequence,
+    /// The result for each key, or `None` if it was not in memory.
+    results: Vec<Option<T>>,
+}
+
+impl<T> Default for Progress<T> {
+    fn default() -> Progress<T> {
+        Progress(RefCell::new(None))
+    }
+}
+
+impl<T> Progress<T> {
+    /// Returns each key with its result, calling `read` for those that have none yet. `size` returns
+    /// a result's size in the response, in bytes.
+    ///
+    /// # Errors
+    /// Returns `NotCached` if `read` did for any key, `TooLong` if the results exceed
+    /// [`ANSWER_BYTES_MAX`], and the first other error of `read`.
+    pub fn read<'a>(
+        &self,
+        view: &View<'_>,
+        keys: &'a [Bytes],
+        mut read: impl FnMut(&[u8]) -> Result<T, Unanswered>,
+        size: impl Fn(&[u8], &T) -> usize,
+    ) -> Result<impl Iterator<Item = (&'a Bytes, T)>, Unanswered> {
+        let sequence = view.snapshot.sequence();
+        let earlier = self.0.take();
+        let earlier = earlier.filter(|it| view.depth == Depth::Disk && it.sequence == sequence);
+        if view.depth == Depth::Memory && keys.len() > MEMORY_KEYS_MAX {
+            return Err(Unanswered::NotCached);
+        }
+        let mut results = earlier.map_or_else(Vec::new, |it| it.results);
+        results.resize_with(keys.len(), || None);
+        let mut bytes = 0;
+        for (key, result) in keys.iter().zip(&mut results) {
+            if result.is_none() {
+                *result = match read(key) {
+                    Err(Unanswered::NotCached) => None,
+                    other => Some(other?),
+                };
+            }
+            bytes += result.as_ref().map_or(0, |result| size(key, result));
+            if bytes > ANSWER_BYTES_MAX {
+                return Err(Unanswered::TooLong);
+            }
+        }
+        if results.iter().any(Option::is_none) {
+            self.0.replace(Some(Partial { sequence, results }));
+            return Err(Unanswered::NotCached);
+        }
+        Ok(keys.iter().zip(results.into_iter().flatten()))
+    }
+}
