@@ -10,6 +10,8 @@
 //! * A [`WriteBatch`] goes into one memtable together with the applied indexes that it advances,
 //!   and memtables are flushed in order. The durable state is therefore a prefix of all writes,
 //!   across all origins (invariants 1 and 2 of `tinykv-wal`).
+//! * Batches become visible in the order of their sequence numbers, though several threads insert
+//!   them at once. A memtable is sealed only when all its batches are complete.
 //! * [`Lsm::flushed`] advances only when the version edit that carries it is synced (invariant 3).
 //! * A flush may run only when the caller's log is durable past everything in it. The caller passes
 //!   [`Lsm::write`] only entries that its log has synced, and may check [`Job::flushes`] (invariant

@@ -1,9 +1,9 @@
 //! The memtable: a skip list of internal keys, range tombstones, attached tables, and the applied
 //! indexes that they correspond to.
 //!
-//! It has one writer at a time, serialised by the tree's write lock, and any number of lock-free
+//! Several writers may insert puts and deletes at the same time, beside any number of lock-free
 //! readers. A reader sees only entries up to its sequence number, so later inserts do not affect
-//! it.
+//! it. Range deletes and tables are inserted by one writer at a time (`tree::write`).
 
 mod stretches;
 
@@ -14,13 +14,12 @@ use std::time::Duration;
 use tinykv_sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tinykv_sync::ArcSwap;
-use tinykv_sync::Mutex;
+use tinykv_sync::{ArcSwap, Mutex};
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
-use crate::skiplist::{self, SEARCHES, SkipList};
+use crate::skiplist::{self, SEARCHES, SkipList, Turn};
 use crate::table::{Fetch, Getter, Lookup};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
@@ -106,18 +105,31 @@ impl Memtable {
         }
     }
 
-    /// Inserts a batch, numbering its operations from sequence `first`. Returns whether it contains
-    /// a delete.
-    pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, first: u64) -> bool {
-        let before = self.bytes();
-        if before == 0 && !batch.operations().is_empty() {
-            self.first_sequence.store(first, Ordering::Release);
+    /// Records the sequence numbers, from `first`, and the applied indexes of a batch that is about
+    /// to be inserted. The caller must hold the tree's write lock, which orders these calls.
+    pub(crate) fn announce(&self, batch: &WriteBatch, first: u64) {
+        if !batch.operations().is_empty() {
+            if !self.has_data() {
+                self.first_sequence.store(first, Ordering::Release);
+            }
+            let last = first + batch.len() as u64 - 1;
+            self.last_sequence.store(last, Ordering::Release);
         }
+        if !batch.applied_changes().is_empty() {
+            self.applied
+                .lock()
+                .extend(batch.applied_changes().iter().copied());
+        }
+    }
+
+    /// Inserts the operations of an announced batch. Returns whether it contains a delete.
+    pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, turn: Turn) -> bool {
+        let before = self.bytes();
         let mut bytes = before;
         let mut deletes = 0;
         let mut fragments: Option<Fragments> = None;
-        let mut list = self.list.writer();
-        let mut hints = Vec::new();
+        let mut list = self.list.writer(turn);
+        let mut hints = None;
         for (at, operation) in batch.operations().iter().enumerate() {
             if at % SEARCHES == 0 {
                 let keys = batch.operations()[at..]
@@ -125,14 +137,15 @@ impl Memtable {
                     .take(SEARCHES)
                     .map(Operation::first_key);
                 // Ascending keys are usually adjacent in the list, so they need no search.
-                hints = if keys.clone().is_sorted() {
-                    Vec::new()
+                if keys.clone().is_sorted() {
+                    hints = None;
                 } else {
-                    list.search(keys)
-                };
+                    hints = Some(list.search(keys));
+                }
             }
-            let sequence = first + at as u64;
-            let mut insert = |key: &[u8], kind, value: &Bytes| match hints.get(at % SEARCHES) {
+            let sequence = turn.after + 1 + at as u64;
+            let hint = hints.as_ref().map(|hints| &hints[at % SEARCHES]);
+            let mut insert = |key: &[u8], kind, value: &Bytes| match hint {
                 Some(hint) => list.insert_at(hint, key::trailer(sequence, kind), value) as u64,
                 None => list.insert(key, key::trailer(sequence, kind), value) as u64,
             };
@@ -160,21 +173,15 @@ impl Memtable {
             {
                 self.samples.lock().push(Bytes::copy_from_slice(key));
             }
-            self.last_sequence.store(sequence, Ordering::Release);
         }
         drop(list);
         let has_deletes = deletes > 0 || fragments.is_some();
         if let Some(fragments) = fragments {
             self.fragments.store(Arc::new(fragments));
         }
-        self.bytes.store(bytes, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes - before, Ordering::Relaxed);
         if deletes > 0 {
             self.deletes.fetch_add(deletes, Ordering::Relaxed);
-        }
-        if !batch.applied_changes().is_empty() {
-            self.applied
-                .lock()
-                .extend(batch.applied_changes().iter().copied());
         }
         has_deletes
     }

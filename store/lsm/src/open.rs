@@ -100,10 +100,8 @@ pub(crate) fn open(
         }),
         structure: Mutex::new(()),
         visible: AtomicU64::new(last_sequence),
-        writer: Mutex::new(Writer {
-            last_sequence,
-            applied: applied.clone(),
-        }),
+        writer: Mutex::new(Writer::new(last_sequence, applied.clone())),
+        written: Condvar::new(),
         manifest: Mutex::new(manifest),
         flushed: ArcSwap::from_pointee(applied),
         next_file: AtomicU64::new(number + 1),

@@ -1,14 +1,19 @@
-//! A skip list of internal keys, with one writer at a time and any number of lock-free readers.
+//! A skip list of internal keys, with several writers and any number of readers. None of them waits
+//! for another.
 //!
 //! Entries are stored in memory owned by the list. They are never moved, changed or freed before
 //! the list is dropped, so a reader may keep an entry while it holds the list. Readers skip entries
 //! newer than their snapshot, so it does not matter whether they encounter a concurrently inserted
-//! one. Older entries were fully linked, in both directions, before the snapshot was taken.
+//! one. Older entries were fully linked before the snapshot was taken.
+//!
+//! Only the forward links are exact. A backward link leads to some earlier entry, from which a
+//! reader steps forward.
 
 mod entries;
 mod hints;
 mod index;
 mod iter;
+mod writer;
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,14 +21,16 @@ use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering as Memory};
 
 use bytes::Bytes;
-use tinykv_sync::{Mutex, MutexGuard};
+use tinykv_sync::Mutex;
 
-use crate::key::{self, TRAILER_BYTES};
+use crate::key;
 use entries::{Entries, Place};
 use index::Index;
+use writer::Lane;
 
 pub(crate) use hints::SEARCHES;
 pub(crate) use iter::Iter;
+pub(crate) use writer::{LANES, Turn};
 
 /// Maximum number of levels. An entry reaches each further level with probability 1/4, so this
 /// suffices for sixteen million entries.
@@ -42,16 +49,12 @@ pub(crate) struct SkipList {
     index: Index,
     /// Whether [`SkipList::note_read`] was called for any entry.
     was_read: AtomicBool,
-    writer: Mutex<Writer>,
-}
-
-/// State that only the writer uses.
-struct Writer {
-    entries: Entries,
-    random: u64,
-    /// The last insertion point found by an individual search: on each level, the last entry at or
-    /// before it, or the head.
-    before: [Place; HEIGHT_MAX],
+    /// Whether two writers have inserted the same key at the same time. The index may then hold its
+    /// versions in the wrong order, so lookups search the list.
+    is_index_unordered: AtomicBool,
+    /// The state of each concurrent writer. A lane has one user at a time, so its lock is never
+    /// contended.
+    lanes: [Mutex<Lane>; LANES],
 }
 
 impl fmt::Debug for SkipList {
@@ -70,37 +73,33 @@ impl SkipList {
             height: AtomicUsize::new(1),
             index: Index::new(bytes),
             was_read: AtomicBool::new(false),
-            writer: Mutex::new(Writer {
-                entries,
-                random: 0x9E37_79B9_7F4A_7C15,
-                before: [head; HEIGHT_MAX],
+            is_index_unordered: AtomicBool::new(false),
+            lanes: std::array::from_fn(|number| {
+                let entries = std::mem::replace(&mut entries, Entries::new());
+                Mutex::new(Lane::new(number, entries, head))
             }),
-        }
-    }
-
-    /// Locks the list for inserting entries.
-    pub(crate) fn writer(&self) -> ListWriter<'_> {
-        ListWriter {
-            list: self,
-            writer: self.writer.lock(),
         }
     }
 
     /// Returns the first entry at or after an internal key.
     pub(crate) fn seek(&self, internal: &[u8]) -> Option<Entry<'_>> {
         let mut next = self.find(internal, |_, _| ()).next(0)?;
-        // The writer may have added smaller keys there since the search.
+        // A writer may have added smaller keys there since the search.
         while key::compare(next.key(), internal).is_lt() {
             next = next.next(0)?;
         }
         Some(Entry::new(next))
     }
 
-    /// Returns the newest entry of a user key at or before `sequence`. The versions of a key must
-    /// be inserted oldest first.
+    /// Returns the newest entry of a user key at or before `sequence`, up to which all entries must
+    /// be inserted.
     pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Option<Entry<'_>> {
         let mut place = self.index.candidate(user)?;
-        for _ in 0..CHAIN_STEPS_MAX {
+        let steps = match self.is_index_unordered.load(Memory::Relaxed) {
+            true => 0,
+            false => CHAIN_STEPS_MAX,
+        };
+        for _ in 0..steps {
             if key::user(place.key()) == user && key::sequence(place.key()) <= sequence {
                 return Some(Entry::new(place));
             }
@@ -135,6 +134,17 @@ impl SkipList {
         read.map(|place| key::user(place.key()))
     }
 
+    /// Returns the entry directly before `place`, or `None` if that is the first.
+    fn previous(&self, place: Place) -> Option<Place> {
+        let mut previous = place.earlier().unwrap_or(self.head);
+        while let Some(next) = previous.next(0)
+            && next != place
+        {
+            previous = next;
+        }
+        (previous != self.head).then_some(previous)
+    }
+
     fn last(&self) -> Option<Place> {
         let mut place = self.head;
         for level in (0..self.height.load(Memory::Acquire)).rev() {
@@ -166,84 +176,6 @@ impl SkipList {
             passed(level, place);
         }
         place
-    }
-}
-
-/// Exclusive access for inserting entries.
-pub(crate) struct ListWriter<'a> {
-    list: &'a SkipList,
-    writer: MutexGuard<'a, Writer>,
-}
-
-impl ListWriter<'_> {
-    /// Inserts an entry that is not in the list yet. Returns its memory use in bytes.
-    pub(crate) fn insert(
-        &mut self,
-        user: &[u8],
-        trailer: [u8; TRAILER_BYTES],
-        value: &Bytes,
-    ) -> usize {
-        let (list, writer) = (self.list, &mut *self.writer);
-        let height = writer.choose_height();
-        let (new, bytes) = writer.entries.add(height, [user, &trailer], value);
-        if !writer.follows(list.head, new.key()) {
-            // Fast path: three in four new versions have height 1, and belong directly before the
-            // version that they replace.
-            if height == 1
-                && let Some(next) = list.index.candidate(user)
-                && key::compare(new.key(), next.key()).is_lt()
-                && let Some(previous) = next.previous()
-                && key::compare(previous.key(), new.key()).is_lt()
-            {
-                new.set_previous(previous);
-                previous.insert_behind(0, new);
-                next.set_previous(new);
-                list.index.add(user, new);
-                return bytes;
-            }
-            let before = &mut writer.before;
-            list.find(new.key(), |level, place| before[level] = place);
-        }
-        self.link(new, height);
-        bytes
-    }
-
-    /// Links an entry after its predecessors in `before`.
-    fn link(&mut self, new: Place, height: usize) {
-        let (list, writer) = (self.list, &mut *self.writer);
-        let (previous, next) = (writer.before[0], writer.before[0].next(0));
-        if previous != list.head {
-            new.set_previous(previous);
-        }
-        list.height.fetch_max(height, Memory::Release);
-        for (level, before) in writer.before[..height].iter_mut().enumerate() {
-            before.insert_behind(level, new);
-            *before = new;
-        }
-        if let Some(next) = next {
-            next.set_previous(new);
-        }
-        list.index.add(key::user(new.key()), new);
-    }
-}
-
-impl Writer {
-    /// Returns whether a key belongs directly after the last inserted entry, as is usual for
-    /// ascending keys.
-    fn follows(&self, head: Place, internal: &[u8]) -> bool {
-        let last = self.before[0];
-        (last == head || key::compare(last.key(), internal) == Ordering::Less)
-            && last
-                .next(0)
-                .is_none_or(|next| key::compare(next.key(), internal) == Ordering::Greater)
-    }
-
-    fn choose_height(&mut self) -> usize {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        let height = 1 + self.random.trailing_zeros() as usize / 2;
-        height.min(HEIGHT_MAX)
     }
 }
 

@@ -3,11 +3,13 @@
 //! There are three locks. Only `manifest` is held across I/O, because its holder is the single
 //! writer of the MANIFEST file. Data reads and writes never take it.
 //!
-//! * `writer` is held to write a batch into the active memtable, or to replace that memtable.
+//! * `writer` is held to begin and to end a write, and to replace the active memtable (`write`).
 //! * `structure` is held to replace the super version (a few pointers).
 //! * `manifest` is held to make an edit durable and then install it.
 //!
 //! Lock order: `manifest`, `jobs` or `writer` before `structure`.
+
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,14 +21,13 @@ use tinykv_sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use tinykv_env::{DirLock, Env};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_sync::ArcSwap;
-use tinykv_sync::{Condvar, Mutex};
+use tinykv_sync::{ArcSwap, Condvar, Mutex};
 
-use crate::batch::{AppliedChange, OriginId, WriteBatch};
+use crate::batch::{OriginId, WriteBatch};
 use crate::changes::Changes;
 use crate::extent::Contents;
 use crate::job::{self, Job, Jobs};
-use crate::key::{self, Sequence};
+use crate::key::Sequence;
 use crate::memtable::Memtable;
 use crate::pace::Pace;
 use crate::pressure::{self, Pressure, Stalls};
@@ -37,6 +38,8 @@ use crate::version::{
     FileContext, Manifest, ManifestState, TableFile, Version, VersionEdit, manifest_name,
 };
 use crate::{Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep};
+
+pub(crate) use write::Writer;
 
 /// A handle to an open tree. Clones are cheap and refer to the same tree. The directory stays
 /// locked until the last clone and the last job are dropped.
@@ -55,6 +58,8 @@ pub(crate) struct Inner {
     /// The newest sequence number visible to snapshots.
     pub(crate) visible: AtomicU64,
     pub(crate) writer: Mutex<Writer>,
+    /// Notified whenever a write ends, or new writes may begin again.
+    pub(crate) written: Condvar,
     pub(crate) manifest: Mutex<Manifest>,
     /// The durable applied indexes.
     pub(crate) flushed: ArcSwap<BTreeMap<OriginId, u64>>,
@@ -72,15 +77,6 @@ pub(crate) struct Inner {
     pub(crate) space: Space,
     /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
-}
-
-/// State protected by the write lock.
-#[derive(Debug, Default)]
-pub(crate) struct Writer {
-    /// The newest sequence number allocated.
-    pub(crate) last_sequence: u64,
-    /// Applied indexes as of the last write.
-    pub(crate) applied: BTreeMap<OriginId, u64>,
 }
 
 impl fmt::Debug for Inner {
@@ -119,41 +115,16 @@ impl Lsm {
     /// its applied indexes. This never waits for I/O and never fails for lack of room, so check
     /// [`Lsm::pressure`] before admitting work.
     ///
+    /// Several threads may write at the same time, and insert in parallel. Their batches become
+    /// visible in the order of their sequence numbers, so a call may wait for an earlier one.
+    ///
     /// # Errors
     /// Returns `InvalidInput`, without writing anything, if a key or value is too long or an
     /// applied index decreases. Returns `Final` or `Closed` if the tree has failed or is closed.
     pub fn write(&self, batch: &WriteBatch) -> Result<Sequence, LsmError> {
         self.inner.check()?;
         batch.validate()?;
-        let mut writer = self.inner.writer.lock();
-        let moves = writer.check_applied(batch)?;
-        let count = batch.len() as u64;
-        let last = writer.last_sequence + count;
-        assert!(last <= key::SEQUENCE_MAX, "sequences are used up");
-        let state = self.inner.state();
-        if state
-            .active
-            .insert(&self.inner, batch, writer.last_sequence + 1)
-        {
-            reclaim::on_delete(&self.inner, &state.active);
-        }
-        for (origin, change) in moves {
-            match change {
-                AppliedChange::Advance(index) => writer.applied.insert(origin, index),
-                AppliedChange::Forget => writer.applied.remove(&origin),
-            };
-        }
-        writer.last_sequence = last;
-        // Never lower the value: an ingest publishes its sequence without the write lock.
-        self.inner.visible.fetch_max(last, Ordering::AcqRel);
-        self.inner.counters.written(batch.bytes());
-        // Seal here, not in the next write, which this write's pressure could block forever.
-        if state.active.bytes() >= self.inner.options.memtable_bytes_max
-            || state.active.is_fragmented()
-        {
-            self.inner.replace_active();
-        }
-        Ok(Sequence(last))
+        self.inner.write(batch).map(Sequence)
     }
 
     /// Returns a snapshot that includes all writes completed before the call.
@@ -172,8 +143,7 @@ impl Lsm {
 
     /// Returns the in-memory applied index of an origin, or 0 if the origin is unknown.
     pub fn applied(&self, origin: OriginId) -> u64 {
-        let writer = self.inner.writer.lock();
-        writer.applied.get(&origin).copied().unwrap_or(0)
+        self.inner.applied(origin)
     }
 
     /// Returns the durable applied indexes, which would survive a crash.
@@ -365,37 +335,6 @@ impl Lsm {
     }
 }
 
-impl Writer {
-    /// Returns the batch's applied index changes, or an error if an index would decrease.
-    fn check_applied(
-        &self,
-        batch: &WriteBatch,
-    ) -> Result<BTreeMap<OriginId, AppliedChange>, LsmError> {
-        let mut moves = BTreeMap::new();
-        for (origin, change) in batch.applied_changes() {
-            let reached = match moves.get(origin) {
-                Some(AppliedChange::Advance(index)) => *index,
-                Some(AppliedChange::Forget) => 0,
-                None => self.applied.get(origin).copied().unwrap_or(0),
-            };
-            if let AppliedChange::Advance(index) = change
-                && *index < reached
-            {
-                return Err(applied_goes_back(*origin, reached, *index));
-            }
-            moves.insert(*origin, *change);
-        }
-        Ok(moves)
-    }
-}
-
-fn applied_goes_back(origin: OriginId, reached: u64, index: u64) -> LsmError {
-    LsmError::invalid(format!(
-        "the applied index of origin {} goes back from {reached} to {index}",
-        origin.0
-    ))
-}
-
 impl Inner {
     pub(crate) fn state(&self) -> Arc<SuperVersion> {
         self.state.load_full()
@@ -430,17 +369,8 @@ impl Inner {
         self.note(synced.map_err(LsmError::from_sync))
     }
 
-    /// Seals the active memtable unless it is empty.
-    pub(crate) fn rotate(&self) -> bool {
-        let _writer = self.writer.lock();
-        if self.state().active.is_empty() {
-            return false;
-        }
-        self.replace_active();
-        true
-    }
-
-    /// Replaces the active memtable with an empty one. The caller must hold the write lock.
+    /// Replaces the active memtable with an empty one. The caller must hold the write lock, and no
+    /// write may be in progress.
     fn replace_active(&self) {
         let _structure = self.structure.lock();
         let old = self.state();
@@ -486,27 +416,6 @@ impl Inner {
                 self.changed.wait(&mut jobs);
             }
         }
-    }
-
-    /// Reserves an ingest's two sequence numbers, for its dropped ranges and its new tables.
-    pub(crate) fn reserve_for_ingest(
-        &self,
-        applied: Option<(OriginId, u64)>,
-    ) -> Result<(u64, u64), LsmError> {
-        let mut writer = self.writer.lock();
-        if let Some((origin, index)) = applied {
-            let reached = writer.applied.get(&origin).copied().unwrap_or(0);
-            if index < reached {
-                return Err(applied_goes_back(origin, reached, index));
-            }
-        }
-        let first = writer.last_sequence + 1;
-        writer.last_sequence += 2;
-        Ok((first, first + 1))
-    }
-
-    pub(crate) fn set_applied(&self, origin: OriginId, index: u64) {
-        self.writer.lock().applied.insert(origin, index);
     }
 
     /// Returns the durable state, and a version that keeps its files alive.

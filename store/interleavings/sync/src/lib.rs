@@ -5,9 +5,10 @@
 //! # Coverage
 //!
 //! The scheduler controls the tree's locks, super version and memtables, and the standalone store's
-//! queue. Operations on the skip list, the block cache, the log and the simulated disk run as
-//! single steps. Atomics are sequentially consistent here regardless of their ordering, so only
-//! real threads can show that the product's orderings are sufficient (`threads.rs`).
+//! queue. An insertion into the skip list may be interrupted before and after each link that it
+//! changes. Searches of the list and operations on the block cache, the log and the simulated disk
+//! run as single steps. Atomics are sequentially consistent here regardless of their ordering, so
+//! only real threads can show that the product's orderings are sufficient (`threads.rs`).
 //!
 //! Timed waits always time out, at a point that the schedule chooses.
 //!
@@ -32,6 +33,15 @@ pub use mutex::{Mutex, MutexGuard};
 pub use shuttle::sync::atomic;
 pub use shuttle::thread;
 pub use swap::ArcSwap;
+
+/// Number of times that a thread checks for the end of a brief wait before it sleeps. One check
+/// lets the schedules reach both outcomes.
+pub const SPINS_MAX: usize = 1;
+
+/// Lets the scheduler switch threads, as it may at every atomic operation.
+pub fn may_switch() {
+    atomic::AtomicBool::new(false).load(atomic::Ordering::SeqCst);
+}
 
 /// An injected bug in the use of the primitives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
 use bytes::Bytes;
+use tinykv_sync::may_switch;
 
 use crate::prefetch::prefetch;
 
@@ -30,7 +31,7 @@ const _: () = assert!(ALIGN >= align_of::<Bytes>() && size_of::<Node>().is_multi
 /// The header of an entry.
 #[repr(C)]
 struct Node {
-    /// The previous entry, or null for the first entry.
+    /// An earlier entry, or null. It is the directly preceding one, unless writers raced here.
     previous: AtomicPtr<Node>,
     /// The entry previously added to the same bucket of the hash index.
     earlier_in_bucket: AtomicPlace,
@@ -67,7 +68,7 @@ unsafe impl Send for Place {}
 // SAFETY: as above.
 unsafe impl Sync for Place {}
 
-/// An optional `Place` that the writer updates while readers load it.
+/// An optional `Place` that writers update while readers load it.
 #[derive(Default)]
 #[repr(transparent)]
 pub(super) struct AtomicPlace(AtomicPtr<Node>);
@@ -77,9 +78,26 @@ impl AtomicPlace {
         NonNull::new(self.0.load(Ordering::Acquire)).map(Place)
     }
 
-    pub(super) fn store(&self, place: Place) {
-        self.0.store(place.0.as_ptr(), Ordering::Release);
+    pub(super) fn store(&self, place: Option<Place>) {
+        self.0.store(pointer(place), Ordering::Release);
     }
+
+    /// Stores `new` if the value is still `current`. Returns whether it was.
+    pub(super) fn try_replace(&self, current: Option<Place>, new: Place) -> bool {
+        try_replace(&self.0, current, new)
+    }
+}
+
+fn pointer(place: Option<Place>) -> *mut Node {
+    place.map_or(ptr::null_mut(), |place| place.0.as_ptr())
+}
+
+fn try_replace(link: &AtomicPtr<Node>, current: Option<Place>, new: Place) -> bool {
+    let (current, new) = (pointer(current), new.0.as_ptr());
+    may_switch();
+    let replaced = link.compare_exchange(current, new, Ordering::AcqRel, Ordering::Relaxed);
+    may_switch();
+    replaced.is_ok()
 }
 
 impl Place {
@@ -134,12 +152,12 @@ impl Place {
         prefetch(self.node().previous.load(Ordering::Relaxed), PREFETCH_BYTES);
     }
 
-    /// Returns the previous entry.
-    pub(super) fn previous(self) -> Option<Place> {
+    /// Returns an earlier entry, which is usually the previous one. `None` stands for the head.
+    pub(super) fn earlier(self) -> Option<Place> {
         NonNull::new(self.node().previous.load(Ordering::Acquire)).map(Place)
     }
 
-    pub(super) fn set_previous(self, previous: Place) {
+    pub(super) fn set_earlier(self, previous: Place) {
         let previous = previous.0.as_ptr();
         self.node().previous.store(previous, Ordering::Release);
     }
@@ -149,12 +167,11 @@ impl Place {
         &self.node().earlier_in_bucket
     }
 
-    /// Links a new entry after this one on a level. A reader that sees the link also sees the
-    /// complete entry.
-    pub(super) fn insert_behind(self, level: usize, new: Place) {
-        let next = self.link(level).load(Ordering::Relaxed);
-        new.link(level).store(next, Ordering::Relaxed);
-        self.link(level).store(new.0.as_ptr(), Ordering::Release);
+    /// Links a new entry between this one and `next` on a level. Returns `false` if `next` no longer
+    /// follows this entry. A reader that sees the link also sees the complete entry.
+    pub(super) fn try_insert_behind(self, level: usize, new: Place, next: Option<Place>) -> bool {
+        new.link(level).store(pointer(next), Ordering::Release);
+        try_replace(self.link(level), next, new)
     }
 
     /// Returns the internal key. The caller must choose a lifetime that does not outlive the entry.

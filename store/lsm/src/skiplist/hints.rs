@@ -8,8 +8,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::HEIGHT_MAX;
 use super::entries::Place;
-use super::{HEIGHT_MAX, ListWriter};
+use super::writer::ListWriter;
 use crate::key::{self, TRAILER_BYTES};
 
 /// Number of interleaved searches, about the number of loads that a CPU keeps in flight.
@@ -17,6 +18,7 @@ pub(crate) const SEARCHES: usize = 16;
 
 /// A user key and, on each level, an entry that precedes all its versions. Later insertions do not
 /// invalidate a hint.
+#[derive(Clone, Copy)]
 pub(crate) struct Hint<'a> {
     user: &'a [u8],
     before: [Place; HEIGHT_MAX],
@@ -26,20 +28,22 @@ pub(crate) struct Hint<'a> {
 }
 
 impl ListWriter<'_> {
-    /// Returns a hint for each key.
-    pub(crate) fn search<'a>(&self, users: impl Iterator<Item = &'a [u8]>) -> Vec<Hint<'a>> {
+    /// Returns a hint for each of the first [`SEARCHES`] keys. Any further hints must not be used.
+    pub(crate) fn search<'a>(&self, users: impl Iterator<Item = &'a [u8]>) -> [Hint<'a>; SEARCHES] {
         let (place, levels) = (self.list.head, self.list.height.load(Ordering::Relaxed));
-        let mut hints: Vec<_> = users
-            .map(|user| Hint {
-                user,
-                before: [place; HEIGHT_MAX],
-                place,
-                levels,
-            })
-            .collect();
-        hints
-            .iter()
-            .for_each(|hint| self.list.index.prefetch(hint.user));
+        let mut all = [Hint {
+            user: &[],
+            before: [place; HEIGHT_MAX],
+            place,
+            levels,
+        }; SEARCHES];
+        let mut count = 0;
+        for (hint, user) in all.iter_mut().zip(users) {
+            hint.user = user;
+            self.list.index.prefetch(user);
+            count += 1;
+        }
+        let hints = &mut all[..count];
         while hints.iter().any(|hint| hint.levels > 0) {
             for hint in hints.iter_mut().filter(|hint| hint.levels > 0) {
                 let level = hint.levels - 1;
@@ -54,7 +58,7 @@ impl ListWriter<'_> {
                 hint.place.prefetch_next(hint.levels.saturating_sub(1));
             }
         }
-        hints
+        all
     }
 
     /// Like [`ListWriter::insert`], but for the key of a hint returned by this list.
@@ -64,23 +68,12 @@ impl ListWriter<'_> {
         trailer: [u8; TRAILER_BYTES],
         value: &Bytes,
     ) -> usize {
-        let height = self.writer.choose_height();
-        let (new, bytes) = self
-            .writer
-            .entries
-            .add(height, [hint.user, &trailer], value);
-        for (level, before) in self.writer.before[..height].iter_mut().enumerate() {
-            *before = hint.before[level];
-            while let Some(next) = before.next(level)
-                && key::compare(next.key(), new.key()).is_lt()
-            {
-                *before = next;
-            }
-        }
-        self.link(new, height);
+        let (new, bytes) = self.lane.add(hint.user, trailer, value);
+        self.lane.before = hint.before;
+        self.link(new);
         // Reset the cached insertion point, because its higher levels were not advanced to this
         // entry.
-        self.writer.before = [self.list.head; HEIGHT_MAX];
+        self.lane.before = [self.list.head; HEIGHT_MAX];
         bytes
     }
 }

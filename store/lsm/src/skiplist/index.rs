@@ -51,15 +51,18 @@ impl Index {
         bucket.latest.load().filter(|_| passes)
     }
 
-    /// Adds an entry. Only the writer may call this. Readers rely on the entry only once its
-    /// sequence number is published.
+    /// Adds an entry. Readers rely on the entry only once its sequence number is published.
     pub(super) fn add(&self, user: &[u8], place: Place) {
         let (bucket, bits) = self.bucket(user);
-        let filter = bucket.filter.load(Ordering::Relaxed);
-        bucket.filter.store(filter | bits, Ordering::Relaxed);
-        if let Some(earlier) = bucket.latest.load() {
-            place.earlier_in_bucket().store(earlier);
+        if bucket.filter.load(Ordering::Relaxed) & bits != bits {
+            bucket.filter.fetch_or(bits, Ordering::Relaxed);
         }
-        bucket.latest.store(place);
+        loop {
+            let earlier = bucket.latest.load();
+            place.earlier_in_bucket().store(earlier);
+            if bucket.latest.try_replace(earlier, place) {
+                return;
+            }
+        }
     }
 }

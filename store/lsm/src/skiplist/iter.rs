@@ -75,7 +75,7 @@ impl Iter {
     }
 
     pub(crate) fn prev(&mut self) {
-        self.at = self.at.and_then(Place::previous);
+        self.at = self.at.and_then(|at| self.list.previous(at));
         self.at.inspect(|at| at.prefetch_previous());
     }
 }

@@ -1,4 +1,4 @@
-//! The list against a sorted map, and with readers beside its writer.
+//! The list against a sorted map, and with readers beside its writers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,17 @@ use crate::key::Kind;
 /// Entries in the order of internal keys: by key, the newest version first.
 type Model = BTreeMap<(Vec<u8>, std::cmp::Reverse<u64>), Vec<u8>>;
 
+/// The turn of a writer that has the list to itself.
+const ALONE: Turn = Turn {
+    lane: 0,
+    after: 0,
+    settled: 0,
+};
+
 fn filled(entries: &[(Vec<u8>, usize)]) -> (Arc<SkipList>, Model) {
     let (list, mut model) = (SkipList::new(16 << 10), Model::new());
-    let mut writer = list.writer();
-    let mut hints = Vec::new();
+    let mut writer = list.writer(ALONE);
+    let mut hints = writer.search(std::iter::empty());
     for (at, (user, value_bytes)) in entries.iter().enumerate() {
         if at % SEARCHES == 0 {
             hints = writer.search(entries[at..].iter().take(SEARCHES).map(|it| &it.0[..]));
@@ -119,7 +126,7 @@ fn readers_miss_nothing_beside_a_writer() {
                 let user = (place + sequence % 5).to_be_bytes();
                 let trailer = key::trailer(sequence, Kind::Put);
                 let value = Bytes::copy_from_slice(&sequence.to_le_bytes());
-                list.writer().insert(&user, trailer, &value);
+                list.writer(ALONE).insert(&user, trailer, &value);
                 written.store(sequence, Memory::Release);
             }
         });
@@ -157,6 +164,58 @@ fn readers_miss_nothing_beside_a_writer() {
     });
 }
 
+/// The writers take adjacent keys in the same order, so that they race for the same links.
+#[test]
+fn writers_that_race_lose_no_entry() {
+    const WRITERS: u64 = 4;
+    const ENTRIES: u64 = 40_000;
+    let list = Arc::new(SkipList::new(1 << 20));
+    let taken = AtomicU64::new(0);
+    thread::scope(|scope| {
+        for lane in 0..WRITERS as usize {
+            let (list, taken) = (&list, &taken);
+            scope.spawn(move || {
+                let mut writer = list.writer(Turn { lane, ..ALONE });
+                while let number @ ..ENTRIES = taken.fetch_add(1, Memory::Relaxed) {
+                    let trailer = key::trailer(1, Kind::Put);
+                    writer.insert(&number.to_be_bytes(), trailer, &Bytes::new());
+                }
+            });
+        }
+    });
+    let (mut forward, mut backward) = (Iter::new(list.clone()), Iter::new(list.clone()));
+    forward.first();
+    backward.last();
+    for number in 0..ENTRIES {
+        let (user, mirrored) = (number.to_be_bytes(), (ENTRIES - 1 - number).to_be_bytes());
+        assert_eq!(key::user(forward.key()), user);
+        assert_eq!(key::user(backward.key()), mirrored);
+        assert!(list.get(&user, 1).is_some(), "{number}");
+        let sought = list.seek(&key::encode_seek(&user, 1));
+        assert_eq!(sought.map(Entry::key), Some(forward.key()));
+        forward.next();
+        backward.prev();
+    }
+    assert!(!forward.valid() && !backward.valid());
+    assert!(!list.is_index_unordered.load(Memory::Relaxed));
+}
+
+#[test]
+fn a_version_that_arrives_after_a_newer_one_does_not_hide_it() {
+    let list = SkipList::new(16 << 10);
+    for sequence in [2, 1] {
+        let turn = Turn {
+            lane: sequence as usize,
+            after: sequence - 1,
+            settled: 0,
+        };
+        let trailer = key::trailer(sequence, Kind::Put);
+        list.writer(turn).insert(b"key", trailer, &Bytes::new());
+    }
+    let found = |sequence| list.get(b"key", sequence).map(|it| key::sequence(it.key()));
+    assert_eq!([0, 1, 2, 3].map(found), [None, Some(1), Some(2), Some(2)]);
+}
+
 /// A value that counts its drops.
 struct Counted(Arc<AtomicUsize>, Vec<u8>);
 
@@ -179,7 +238,7 @@ fn long_values_are_shared_until_the_list_goes() {
     for (sequence, bytes) in [10, COPIED_BYTES_MAX + 1, 1 << 20].into_iter().enumerate() {
         let value = Bytes::from_owner(Counted(dropped.clone(), vec![7; bytes]));
         let trailer = key::trailer(sequence as u64, Kind::Put);
-        list.writer().insert(b"key", trailer, &value);
+        list.writer(ALONE).insert(b"key", trailer, &value);
     }
     assert_eq!(dropped.load(Memory::Relaxed), 1, "the short one was copied");
     let mut iter = Iter::new(list);
@@ -196,7 +255,7 @@ fn long_values_are_shared_until_the_list_goes() {
 fn a_seek_finds_its_key_while_smaller_ones_arrive_right_before_it() {
     let list = SkipList::new(0);
     let add = |user: &[u8]| {
-        list.writer()
+        list.writer(ALONE)
             .insert(user, key::trailer(1, Kind::Put), &Bytes::new())
     };
     add(b"z");

@@ -28,3 +28,4 @@ mod space;
 mod statistics;
 mod sweeps;
 mod threads;
+mod writers;

@@ -10,6 +10,8 @@ pub mod ledger;
 /// For the ledger: what is checked out.
 pub const BUILT_FROM: Option<&str> = None;
 
+mod writers;
+
 use std::path::Path;
 use std::sync::Arc;
 
