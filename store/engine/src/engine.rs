@@ -73,6 +73,7 @@ impl Engine {
     }
 
     /// Applies a batch to the tree. The batch is visible immediately, and the log makes it durable.
+    /// Several threads may write at the same time.
     ///
     /// # Panics
     /// Panics if the batch changes no applied index (invariant 1), or advances one beyond the
@@ -83,10 +84,13 @@ impl Engine {
             "a batch of {} operations moves no applied index",
             batch.len()
         );
-        for (origin, change) in batch.applied_changes() {
-            if let AppliedChange::Advance(index) = change {
-                self.assert_durable(*origin, *index, "applied");
-            }
+        let advance = |(origin, change): &(OriginId, AppliedChange)| match change {
+            AppliedChange::Advance(index) => Some((GroupId(origin.0), LogIndex(*index))),
+            AppliedChange::Forget => None,
+        };
+        let advanced = batch.applied_changes().iter().filter_map(advance);
+        if let Some((group, index)) = self.shared.log.first_not_durable(advanced) {
+            self.panic_not_durable(OriginId(group.0), index.0, "applied");
         }
         Ok(self.shared.lsm.write(batch)?)
     }
@@ -175,8 +179,13 @@ impl Engine {
     }
 
     pub(crate) fn assert_durable(&self, origin: OriginId, index: u64, what: &str) {
-        assert!(
-            self.is_durable(origin, index),
+        if !self.is_durable(origin, index) {
+            self.panic_not_durable(origin, index, what);
+        }
+    }
+
+    fn panic_not_durable(&self, origin: OriginId, index: u64, what: &str) -> ! {
+        panic!(
             "group {}: {what} up to {index}, but its log is durable up to {:?}",
             origin.0,
             self.shared.log.durable_index(GroupId(origin.0))

@@ -11,7 +11,7 @@ use tinykv_raft::{
 };
 
 use crate::frame::checksum;
-use crate::stored::{GroupState, Span, Stored};
+use crate::stored::{GroupState, Spans, Stored};
 
 /// Size of a record's header (kind, length and checksum), in bytes.
 pub(crate) const RECORD_HEADER: usize = 9;
@@ -216,10 +216,10 @@ impl Found<'_> {
 }
 
 /// Splits entries into spans of one term.
-pub(crate) fn spans_of(entries: &[Entry]) -> Vec<Span> {
-    let mut spans: Vec<Span> = Vec::new();
+pub(crate) fn spans_of(entries: &[Entry]) -> Spans {
+    let mut spans = Spans::None;
     for entry in entries {
-        extend_spans(&mut spans, entry.id);
+        spans.push(entry.id);
     }
     spans
 }
@@ -232,17 +232,6 @@ pub(crate) fn entry_bytes_max(entry: &Entry) -> usize {
         Payload::Empty | Payload::Command(_) => 0,
     };
     NUMBERS + steps + entry.size()
-}
-
-fn extend_spans(spans: &mut Vec<Span>, id: EntryId) {
-    match spans.last_mut() {
-        Some(span) if span.term == id.term => span.last = id.index,
-        _ => spans.push(Span {
-            first: id.index,
-            last: id.index,
-            term: id.term,
-        }),
-    }
 }
 
 fn record(log_id: u64, out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -421,14 +410,14 @@ impl<'a> Decoder<'a> {
         possible.then_some((first, count))
     }
 
-    fn spans(&mut self) -> Option<Vec<Span>> {
+    fn spans(&mut self) -> Option<Spans> {
         let (first, count) = self.first_and_count()?;
-        let mut spans: Vec<Span> = Vec::new();
+        let mut spans = Spans::None;
         for i in 0..count as u64 {
             let index = LogIndex(first.checked_add(i)?);
             let term = Term(self.number()?);
             self.skip_payload()?;
-            extend_spans(&mut spans, EntryId { term, index });
+            spans.push(EntryId { term, index });
         }
         Some(spans)
     }

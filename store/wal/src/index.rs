@@ -12,8 +12,9 @@ use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId, LogIndex, Term, TermStart};
 
 use crate::recovered::RecoveredGroup;
+use crate::runs::{Run, Runs};
 use crate::segment::Segment;
-use crate::stored::{GroupState, Span, Stored};
+use crate::stored::{GroupState, Stored};
 use crate::{Extent, Position};
 
 /// The state of all groups, and the positions of their entries.
@@ -64,23 +65,11 @@ pub(crate) struct GroupLog {
     /// The segment of the last record that holds the group's full state, which a replay from that
     /// segment recovers. It is 0 during a replay until such a record is found.
     pub(crate) state_at: u32,
-    /// Runs of entries, by first index. They are disjoint, and have no gaps except during a replay.
-    runs: BTreeMap<LogIndex, Run>,
-    /// Total size of the runs' records, in bytes.
-    bytes: u64,
-}
-
-/// Consecutive entries of one term in a single record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
-    /// The entries of the record that are still live.
-    pub(crate) span: Span,
-    /// The position of the record.
-    pub(crate) at: Position,
-    /// Size of the record, in bytes.
-    pub(crate) len: u32,
-    /// Whether the record is a copy of entries that were already durable.
-    carried: bool,
+    /// The group's position among those that the batch being checked has changed. It is left over
+    /// from an earlier batch unless that position holds this group.
+    pub(crate) checked_at: usize,
+    /// The runs of entries, which have no gaps except during a replay.
+    runs: Runs,
 }
 
 impl Index {
@@ -138,7 +127,7 @@ impl Index {
 
     /// Returns the total size of the records that hold live entries, in bytes.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        self.groups.values().map(|log| log.bytes).sum()
+        self.groups.values().map(|log| log.runs.bytes()).sum()
     }
 
     /// Truncates every group's log at its first gap, after a replay. Returns the groups that had a
@@ -183,16 +172,16 @@ impl GroupLog {
                     } else {
                         LogIndex(u64::MAX)
                     };
-                    self.clear(first.first, end);
+                    self.runs.clear(first.first, end);
                 }
-                for span in spans {
+                for span in spans.iter() {
                     let run = Run {
                         span: *span,
                         at,
                         len,
                         carried: *carried,
                     };
-                    self.insert(run);
+                    self.runs.insert(run);
                 }
             }
             Stored::HardState { hard_state, .. } => self.state.hard_state = *hard_state,
@@ -215,7 +204,7 @@ impl GroupLog {
             Stored::Carried { state, .. } => {
                 self.state = state.clone();
                 self.state_at = at.segment();
-                self.clear(LogIndex(0), state.truncated.index);
+                self.runs.clear(LogIndex(0), state.truncated.index);
             }
             Stored::Birth { .. } | Stored::Tombstone { .. } | Stored::ForgetTombstone { .. } => {
                 unreachable!("births and deaths are entered by the index")
@@ -225,8 +214,8 @@ impl GroupLog {
 
     /// Returns the last entry, or the truncation point if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
-        match self.runs.last_key_value() {
-            Some((_, run)) => EntryId {
+        match self.runs.last() {
+            Some(run) => EntryId {
                 term: run.span.term,
                 index: run.span.last,
             },
@@ -239,21 +228,13 @@ impl GroupLog {
         if index == self.state.truncated.index {
             return Some(self.state.truncated.term);
         }
-        let (_, run) = self.runs.range(..=index).next_back()?;
-        (run.span.last >= index).then_some(run.span.term)
+        let run = self.runs_from(index).next()?;
+        (run.span.first <= index).then_some(run.span.term)
     }
 
     /// Returns the runs that hold `from` and later indexes, in order.
     pub(crate) fn runs_from(&self, from: LogIndex) -> impl Iterator<Item = &Run> {
-        let first = self
-            .runs
-            .range(..=from)
-            .next_back()
-            .map_or(from, |(first, _)| *first);
-        self.runs
-            .range(first..)
-            .map(|(_, run)| run)
-            .filter(move |run| run.span.last >= from)
+        self.runs.iter_from(from)
     }
 
     /// Returns the runs whose records are in `segment`, in index order. `range` covers all indexes
@@ -273,15 +254,10 @@ impl GroupLog {
             .filter(move |run| run.at.segment() == segment)
     }
 
-    fn insert(&mut self, run: Run) {
-        self.bytes += u64::from(run.len);
-        self.runs.insert(run.span.first, run);
-    }
-
     /// Returns the last durable index, given that everything before `durable` is durable.
     pub(crate) fn durable_index(&self, durable: Position) -> LogIndex {
         let mut last = self.last().index;
-        for run in self.runs.values().rev() {
+        for run in self.runs.iter().rev() {
             if run.carried || run.at < durable {
                 break;
             }
@@ -295,13 +271,13 @@ impl GroupLog {
             truncated: self.state.truncated,
             last: self.last(),
             durable: self.durable_index(durable),
-            bytes: self.bytes,
+            bytes: self.runs.bytes(),
         }
     }
 
     fn terms(&self) -> Vec<TermStart> {
         let mut terms: Vec<TermStart> = Vec::new();
-        for run in self.runs.values() {
+        for run in self.runs.iter() {
             if terms.last().is_none_or(|start| start.term != run.span.term) {
                 terms.push(TermStart {
                     term: run.span.term,
@@ -318,48 +294,8 @@ impl GroupLog {
         } else {
             upto.index
         };
-        self.clear(LogIndex(0), last);
+        self.runs.clear(LogIndex(0), last);
         self.state.truncated = upto;
-    }
-
-    /// Removes the entries `first..=last` from the index.
-    fn clear(&mut self, first: LogIndex, last: LogIndex) {
-        if self
-            .runs
-            .last_key_value()
-            .is_none_or(|(_, run)| run.span.last < first)
-        {
-            return;
-        }
-        let cleared: Vec<Run> = if first == LogIndex(0) {
-            // Fast path for the common case: many entries are removed from the start of the log.
-            let behind = self.runs.split_off(&LogIndex(last.0.saturating_add(1)));
-            let cleared = std::mem::replace(&mut self.runs, behind);
-            cleared.into_values().collect()
-        } else {
-            let runs = self.runs_from(first);
-            let cleared: Vec<Run> = runs
-                .take_while(|run| run.span.first <= last)
-                .copied()
-                .collect();
-            for run in &cleared {
-                self.runs.remove(&run.span.first);
-            }
-            cleared
-        };
-        for run in cleared {
-            self.bytes -= u64::from(run.len);
-            if run.span.first < first {
-                let mut left = run;
-                left.span.last = first.previous();
-                self.insert(left);
-            }
-            if run.span.last > last {
-                let mut right = run;
-                right.span.first = last.next();
-                self.insert(right);
-            }
-        }
     }
 
     /// Truncates the log at the first missing index or decreasing term. Returns `true` if there was
@@ -367,15 +303,15 @@ impl GroupLog {
     fn cut_at_gap(&mut self) -> bool {
         let mut expected = self.state.truncated.index.next();
         let mut term = self.state.truncated.term;
-        for run in self.runs.values() {
+        for run in self.runs.iter() {
             if run.span.first != expected || run.span.term < term {
                 break;
             }
             expected = run.span.last.next();
             term = run.span.term;
         }
-        let cut = self.runs.split_off(&expected);
-        self.bytes -= cut.values().map(|run| u64::from(run.len)).sum::<u64>();
-        cut.is_empty()
+        let is_whole = self.runs.last().is_none_or(|run| run.span.first < expected);
+        self.runs.clear(expected, LogIndex(u64::MAX));
+        is_whole
     }
 }

@@ -72,6 +72,7 @@
 //! Frames are neither compressed nor encrypted. A log cannot be shared between processes or read as
 //! a stream (change feeds read entries by group).
 
+mod check;
 mod codec;
 mod error;
 mod frame;
@@ -84,6 +85,7 @@ mod reader;
 mod record;
 mod recover;
 mod recovered;
+mod runs;
 mod scan;
 mod segment;
 mod stored;

@@ -9,9 +9,10 @@
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, LogIndex};
 
-use crate::index::{GroupLog, Index, Run};
-use crate::parts::{Part, encode_entries};
+use crate::index::{GroupLog, Index};
+use crate::parts::Parts;
 use crate::reader::read_record;
+use crate::runs::Run;
 use crate::stored::Stored;
 use crate::writer::Purpose;
 use crate::{Maintenance, ReadError, SpareFile, Wal, WalError};
@@ -82,7 +83,7 @@ impl Wal {
     fn leave_watermark(&mut self) -> Result<(), WalError> {
         self.sync()?;
         if self.covered < self.last_record {
-            self.write_parts(&[], Purpose::Maintenance)?;
+            self.write_own([])?;
             self.sync()?;
         }
         Ok(())
@@ -153,7 +154,7 @@ impl Wal {
     /// Records that the segments below `self.oldest` are dead, and releases them. Their live
     /// records must already be durably copied.
     fn declare_dead(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
-        self.write_parts(&[], Purpose::Maintenance)?;
+        self.write_own([])?;
         self.sync()?;
         let mut index = self.index.lock();
         let alive = index.segments.split_off(&self.oldest);
@@ -173,23 +174,23 @@ impl Wal {
         alive: &Alive,
         maintenance: &mut Maintenance,
     ) -> Result<(), WalError> {
-        let mut parts = self.encode_own(&alive.states);
+        let mut parts = Parts::of(self.log_id, alive.states.iter().cloned());
         for (group, _) in &alive.pins {
-            match self.copies_of(*group, number) {
-                Ok(copies) => parts.extend(copies),
+            match self.add_copies(*group, number, &mut parts) {
+                Ok(()) => {}
                 // A failed read may succeed on the next call.
                 Err(ReadError::Io(error)) => return Err(WalError::Io(error)),
                 Err(_) => maintenance.unreadable.push(*group),
             }
         }
         if maintenance.unreadable.is_empty() {
-            self.write_parts(&parts, Purpose::Maintenance)?;
+            self.write_parts(&mut parts, Purpose::Maintenance)?;
         }
         Ok(())
     }
 
-    /// Reads and re-encodes a group's live entries in a segment.
-    fn copies_of(&self, group: GroupId, number: u32) -> Result<Vec<Part>, ReadError> {
+    /// Reads a group's live entries in a segment, and adds them to `parts`.
+    fn add_copies(&self, group: GroupId, number: u32, parts: &mut Parts) -> Result<(), ReadError> {
         let (segment, runs) = {
             let index = self.index.lock();
             let used = index.segments.get(&number);
@@ -199,16 +200,15 @@ impl Wal {
             let runs: Vec<_> = log.runs_in(number, range).copied().collect();
             (used.segment.clone(), runs)
         };
-        let mut parts = Vec::new();
         for run in runs {
             let mut entries = read_record(self.log_id, &segment, group, &run)?;
             entries.retain(|entry| {
                 run.span.first <= entry.id.index && entry.id.index <= run.span.last
             });
             let payload_max = self.record_bytes_max();
-            encode_entries(self.log_id, group, &entries, true, payload_max, &mut parts);
+            parts.push_entries(self.log_id, group, &entries, true, payload_max);
         }
-        Ok(parts)
+        Ok(())
     }
 }
 

@@ -8,7 +8,8 @@ use tinykv_raft::{Entry, EntryId, GroupId, LogIndex, Term};
 
 use crate::ReadError;
 use crate::codec::next_record;
-use crate::index::{Index, Run};
+use crate::index::Index;
+use crate::runs::Run;
 use crate::segment::Segment;
 
 /// A reader of the log. It is cheap to clone and can be used from any thread while the writer runs.
@@ -88,6 +89,20 @@ impl WalReader {
         let index = self.index.lock();
         let log = index.groups.get(&group)?;
         Some(log.durable_index(index.durable))
+    }
+
+    /// Returns the first of these indexes that is beyond its group's [durable
+    /// index](WalReader::durable_index). Groups that are not in the log are skipped. The log is
+    /// locked once, while `indexes` is iterated.
+    pub fn first_not_durable(
+        &self,
+        mut indexes: impl Iterator<Item = (GroupId, LogIndex)>,
+    ) -> Option<(GroupId, LogIndex)> {
+        let index = self.index.lock();
+        indexes.find(|(group, wanted)| {
+            let log = index.groups.get(group);
+            log.is_some_and(|log| *wanted > log.durable_index(index.durable))
+        })
     }
 
     /// Returns the term of an index between the truncation point and the last entry, inclusive.

@@ -116,6 +116,16 @@ impl Batch {
         self.records.extend(other.records);
     }
 
+    /// Like [`Batch::extend`], but leaves `other` empty and with its allocation.
+    pub fn append(&mut self, other: &mut Batch) {
+        self.records.append(&mut other.records);
+    }
+
+    /// Removes all records, keeping the allocation of the list.
+    pub fn clear(&mut self) {
+        self.records.clear();
+    }
+
     /// Removes and returns the `Truncated` records. They may be written before all others, because
     /// they refer to entries that are applied and flushed. They may also free the space that the
     /// other records need.

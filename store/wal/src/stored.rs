@@ -1,6 +1,8 @@
 //! The internal form of records. It covers the records that callers write, and those that the log
 //! adds to copy live state out of a segment before recycling it.
 
+use std::ops::Deref;
+
 use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId, HardState, LogIndex, Term};
 
@@ -13,6 +15,47 @@ pub(crate) struct Span {
     pub(crate) last: LogIndex,
     /// The term of the entries.
     pub(crate) term: Term,
+}
+
+/// The spans of one record, in order. A record rarely has more than one, which needs no allocation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Spans {
+    #[default]
+    None,
+    One(Span),
+    Many(Vec<Span>),
+}
+
+impl Spans {
+    /// Adds the entry that follows the last one.
+    pub(crate) fn push(&mut self, id: EntryId) {
+        let new = Span {
+            first: id.index,
+            last: id.index,
+            term: id.term,
+        };
+        match self {
+            Spans::None => *self = Spans::One(new),
+            Spans::One(span) if span.term == id.term => span.last = id.index,
+            Spans::One(span) => *self = Spans::Many(vec![*span, new]),
+            Spans::Many(spans) => match spans.last_mut() {
+                Some(span) if span.term == id.term => span.last = id.index,
+                _ => spans.push(new),
+            },
+        }
+    }
+}
+
+impl Deref for Spans {
+    type Target = [Span];
+
+    fn deref(&self) -> &[Span] {
+        match self {
+            Spans::None => &[],
+            Spans::One(span) => std::slice::from_ref(span),
+            Spans::Many(spans) => spans,
+        }
+    }
 }
 
 /// A group's state, apart from its entries.
@@ -32,7 +75,7 @@ pub(crate) struct GroupState {
 pub(crate) enum Stored {
     Entries {
         group: GroupId,
-        spans: Vec<Span>,
+        spans: Spans,
         /// Whether the entries were copied from an old segment. Copies replace the originals
         /// without truncating later entries.
         carried: bool,

@@ -12,15 +12,25 @@
 //! durable, so nothing is lost, and the log continues once space is available.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::segment::Segment;
+
+/// Capacity of a new buffer, in bytes. Small frames share one.
+const BUFFER_BYTES: usize = 64 << 10;
+/// Maximum total capacity of the buffers kept after a sync, in bytes. The others are freed.
+pub(crate) const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// The frames written since the last sync, oldest first. A sync is forced when they exceed the size
 /// of two segments.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     frames: Vec<Unsynced>,
+    /// The buffers that hold the frames.
+    buffers: Vec<Vec<u8>>,
+    /// Buffers of frames that are durable, for reuse.
+    spare: Vec<Vec<u8>>,
     /// The number of leading frames that have been passed to the operating system.
     written: usize,
     /// Total size of the frames, in bytes.
@@ -31,7 +41,10 @@ pub(crate) struct Tail {
 struct Unsynced {
     segment: Arc<Segment>,
     offset: u32,
-    bytes: Vec<u8>,
+    /// The frame's buffer, as a position in [`Tail::buffers`].
+    buffer: usize,
+    /// The frame's bytes in that buffer.
+    bytes: Range<usize>,
 }
 
 impl Tail {
@@ -44,12 +57,28 @@ impl Tail {
         self.written == self.frames.len()
     }
 
-    pub(crate) fn push(&mut self, segment: Arc<Segment>, offset: u32, bytes: Vec<u8>) {
-        self.bytes += bytes.len() as u64;
+    /// Adds the frame in `frame`, which is left with unspecified contents. The frame is copied if it
+    /// fits behind the previous one. Otherwise its buffer is exchanged for a spare one.
+    pub(crate) fn push(&mut self, segment: Arc<Segment>, offset: u32, frame: &mut Vec<u8>) {
+        let len = frame.len();
+        let start = match self.buffers.last_mut() {
+            Some(buffer) if buffer.capacity() - buffer.len() >= len => {
+                buffer.extend_from_slice(frame);
+                buffer.len() - len
+            }
+            _ => {
+                let spare = self.spare.pop();
+                let spare = spare.unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
+                self.buffers.push(std::mem::replace(frame, spare));
+                0
+            }
+        };
+        self.bytes += len as u64;
         self.frames.push(Unsynced {
             segment,
             offset,
-            bytes,
+            buffer: self.buffers.len() - 1,
+            bytes: start..start + len,
         });
     }
 
@@ -60,6 +89,10 @@ impl Tail {
             return;
         };
         self.bytes -= frame.bytes.len() as u64;
+        match frame.bytes.start {
+            0 => self.buffers.truncate(frame.buffer),
+            start => self.buffers[frame.buffer].truncate(start),
+        }
         // Best effort: the frame was never acknowledged, and the next frame overwrites it.
         let void = [0; 8];
         let _ = frame.segment.file.write_at(&void, u64::from(frame.offset));
@@ -69,7 +102,8 @@ impl Tail {
     pub(crate) fn write(&mut self) -> io::Result<()> {
         while let Some(frame) = self.frames.get(self.written) {
             let offset = u64::from(frame.offset);
-            frame.segment.file.write_at(&frame.bytes, offset)?;
+            let bytes = &self.buffers[frame.buffer][frame.bytes.clone()];
+            frame.segment.file.write_at(bytes, offset)?;
             self.written += 1;
         }
         Ok(())
@@ -92,12 +126,17 @@ impl Tail {
         Ok(())
     }
 
-    /// Drops all frames once they are durable. Returns a buffer to reuse for the next frame.
-    pub(crate) fn clear(&mut self) -> Vec<u8> {
-        let newest = self.frames.pop();
+    /// Drops all frames once they are durable.
+    pub(crate) fn clear(&mut self) {
         self.frames.clear();
         self.written = 0;
         self.bytes = 0;
-        newest.map_or_else(Vec::new, |frame| frame.bytes)
+        let mut kept: usize = self.spare.iter().map(Vec::capacity).sum();
+        for buffer in self.buffers.drain(..) {
+            if kept + buffer.capacity() <= KEPT_BYTES_MAX {
+                kept += buffer.capacity();
+                self.spare.push(buffer);
+            }
+        }
     }
 }

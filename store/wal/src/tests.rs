@@ -13,7 +13,7 @@ use crate::codec::{encode, encode_entries, next_record, spans_of};
 use crate::frame::{FRAME_ALIGN, FRAME_HEADER, FrameHeader, NoFrame, checksum};
 use crate::index::Index;
 use crate::scan::frames_in;
-use crate::stored::{GroupState, Span, Stored};
+use crate::stored::{GroupState, Span, Spans, Stored};
 
 const LOG: u64 = 0x1234_5678_9abc_def0;
 
@@ -233,7 +233,7 @@ fn copies_take_the_place_of_the_originals_in_a_replay() {
     let group = GroupId(1);
     let entries = |spans: Vec<Span>, carried| Stored::Entries {
         group,
-        spans,
+        spans: Spans::Many(spans),
         carried,
     };
     let mut index = Index::default();
@@ -279,7 +279,7 @@ fn a_gap_in_a_replayed_log_is_reported_and_cut() {
     for spans in [vec![span(1, 5, 1)], vec![span(8, 9, 1)]] {
         let entries = Stored::Entries {
             group,
-            spans,
+            spans: Spans::Many(spans),
             carried: false,
         };
         index.apply(&entries, Position::new(1, 128), 10);

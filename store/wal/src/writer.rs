@@ -3,6 +3,8 @@
 //! The log is not memory-mapped: that would be faster, but a disk error would kill the process with
 //! `SIGBUS`. Direct I/O and early write-back give no measurable gain.
 
+mod frames;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,13 +14,13 @@ use tinykv_env::{Env, ErrorClass, classify};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, LogIndex};
 
-use crate::codec::{self, RECORD_HEADER};
-use crate::frame::{FRAME_ALIGN, FRAME_HEADER, FrameHeader, SYNC_ALIGN, align};
+use crate::check::Check;
+use crate::frame::{SYNC_ALIGN, align};
 use crate::index::{Index, SegmentUse};
-use crate::parts::{Part, check_batch, encode_batch};
+use crate::parts::Parts;
 use crate::segment::{self, Pool, Segment};
 use crate::stored::{GroupState, Stored};
-use crate::tail::Tail;
+use crate::tail::{KEPT_BYTES_MAX, Tail};
 use crate::{Batch, Position, Record, Recovered, WalError, WalOptions, WalReader, recover};
 
 /// The writer of the log. It has a single owner: a store's WAL thread, or the current group commit
@@ -55,8 +57,10 @@ pub struct Wal {
     pub(crate) retired: Vec<Arc<Segment>>,
     /// The fatal error, if any. All later writes and syncs fail with it.
     failed: Option<Arc<io::Error>>,
-    /// The buffer in which frames are assembled.
-    buffer: Vec<u8>,
+    /// The state of the check of a batch, kept for its allocations.
+    check: Check,
+    /// The buffers into which a batch is encoded, kept for their allocations.
+    parts: Parts,
 }
 
 /// The end of the log, where the next frame is written.
@@ -105,9 +109,6 @@ pub struct WalStatus {
 
 /// The number of segments that ordinary batches leave free for the records that reclaim space.
 const RESERVED: u32 = 2;
-
-/// Maximum capacity of the frame buffer kept after a sync, in bytes. A larger buffer is freed.
-const BUFFER_KEPT_MAX: usize = 1 << 20;
 
 /// The purpose of a write, which determines whether the segment limit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,13 +167,32 @@ impl Wal {
             Purpose::Ordinary
         };
         let payload_max = WalOptions::payload_max(self.options.segment_bytes);
-        let checked = check_batch(&self.index.lock(), batch);
-        let parts = encode_batch(self.log_id, batch, checked, payload_max)?;
-        if parts.is_empty() {
-            return Ok(self.end.continues);
+        let checked = self.check.run(&mut self.index.lock(), batch);
+        let encoded = self
+            .parts
+            .set_batch(self.log_id, batch, checked, payload_max);
+        self.write_encoded(encoded, purpose)
+    }
+
+    /// Writes the caller's records in `self.parts`, unless their encoding has failed.
+    fn write_encoded(
+        &mut self,
+        encoded: Result<(), WalError>,
+        purpose: Purpose,
+    ) -> Result<Position, WalError> {
+        let mut parts = std::mem::take(&mut self.parts);
+        let written = encoded.and_then(|()| {
+            if parts.list.is_empty() {
+                return Ok(self.end.continues);
+            }
+            self.busy = true;
+            self.write_parts(&mut parts, purpose)
+        });
+        if parts.frame.capacity() <= KEPT_BYTES_MAX {
+            parts.list.clear();
+            self.parts = parts;
         }
-        self.busy = true;
-        self.write_parts(&parts, purpose)
+        written
     }
 
     /// Makes everything appended durable and returns the end of the log.
@@ -189,10 +209,7 @@ impl Wal {
         if !planted(Mutant::LogUnsynced) {
             self.sync_tail()?;
         }
-        self.buffer = self.tail.clear();
-        if self.buffer.capacity() > BUFFER_KEPT_MAX {
-            self.buffer = Vec::new();
-        }
+        self.tail.clear();
         // This sync's last frame holds the previous sync's position as its watermark, and that
         // frame has just become durable.
         self.covered = self.durable;
@@ -248,7 +265,7 @@ impl Wal {
             };
             groups.iter().map(carried).collect()
         };
-        self.write_parts(&self.encode_own(&records), Purpose::Maintenance)?;
+        self.write_own(records)?;
         self.sync()?;
         Ok(())
     }
@@ -322,7 +339,8 @@ impl Wal {
             is_filling: false,
             retired: Vec::new(),
             failed: None,
-            buffer: Vec::new(),
+            check: Check::default(),
+            parts: Parts::default(),
         }
     }
 
@@ -330,146 +348,9 @@ impl Wal {
     pub(crate) fn begin(&mut self, number: u32, records: Vec<Stored>) -> Result<(), WalError> {
         self.make_ready(1, Purpose::Maintenance)?;
         self.enter_segment(number);
-        let parts = self.encode_own(&records);
-        self.write_parts(&parts, Purpose::Maintenance)?;
+        self.write_own(records)?;
         self.sync()?;
         Ok(())
-    }
-
-    /// Encodes records that the log generates internally.
-    pub(crate) fn encode_own(&self, records: &[Stored]) -> Vec<Part> {
-        let encode = |stored: &Stored| {
-            let mut bytes = Vec::new();
-            codec::encode(self.log_id, &mut bytes, stored);
-            Part {
-                bytes,
-                stored: stored.clone(),
-            }
-        };
-        records.iter().map(encode).collect()
-    }
-
-    /// Writes parts in order: one frame if they fit a segment, else as few as possible.
-    pub(crate) fn write_parts(
-        &mut self,
-        parts: &[Part],
-        purpose: Purpose,
-    ) -> Result<Position, WalError> {
-        self.tail.write()?;
-        if self.tail.bytes > 2 * u64::from(self.options.segment_bytes) {
-            self.sync()?;
-        }
-        let plan = self.plan(parts);
-        let segments = plan.iter().filter(|frame| frame.new_segment).count();
-        self.make_ready(segments as u32, purpose)?;
-        let mut rest = parts;
-        for (i, frame) in plan.into_iter().enumerate() {
-            if frame.new_segment {
-                let number = self.current.as_ref().map_or(0, |current| current.number);
-                self.enter_segment(number + 1);
-            }
-            let (now, later) = rest.split_at(frame.parts);
-            self.write_frame(now, i == 0)?;
-            rest = later;
-        }
-        assert!(rest.is_empty(), "{} parts were not written", rest.len());
-        if !parts.is_empty() {
-            self.last_record = self.end.continues;
-        }
-        Ok(self.end.continues)
-    }
-
-    /// Writes one frame at the end of the current segment, which must have room for it. Only a
-    /// failure of a batch's first frame rejects the batch. A later frame that cannot be written
-    /// stays in memory until the next sync.
-    fn write_frame(&mut self, parts: &[Part], is_first: bool) -> Result<(), WalError> {
-        let segment = self.current.clone().expect("a log is opened in a segment");
-        let position = Position::new(segment.number, self.end.offset);
-        let len = FRAME_HEADER as usize + parts.iter().map(|part| part.bytes.len()).sum::<usize>();
-        self.buffer.clear();
-        // Reserve the exact size: a frame can be megabytes long, and growth by doubling would use
-        // three times that.
-        self.buffer.reserve_exact(len);
-        self.buffer.resize(FRAME_HEADER as usize, 0);
-        let mut starts = Vec::with_capacity(parts.len());
-        for part in parts {
-            starts.push(Position(position.0 + self.buffer.len() as u64));
-            self.buffer.extend_from_slice(&part.bytes);
-        }
-        let header = FrameHeader {
-            position,
-            number: self.end.number + 1,
-            continues: self.end.continues,
-            durable_upto: self.durable,
-            oldest: self.oldest,
-            files: self.pool.files(),
-            damage_known: self.damage_known,
-            payload_len: self.buffer.len() as u32 - FRAME_HEADER,
-        };
-        let end = header.end();
-        assert!(
-            end.segment() == segment.number && end.offset() <= segment.len,
-            "a frame at {position} ends at {end}, behind its segment of {} bytes",
-            segment.len
-        );
-        let mut frame = std::mem::take(&mut self.buffer);
-        header.seal(self.log_id, &mut frame);
-        self.tail.push(segment, self.end.offset, frame);
-        if let Err(error) = self.tail.write()
-            && is_first
-        {
-            self.tail.take_back();
-            return Err(WalError::from(error));
-        }
-        self.end = End {
-            offset: end.offset(),
-            continues: end,
-            number: header.number,
-        };
-        let mut index = self.index.lock();
-        for (part, at) in parts.iter().zip(starts) {
-            index.apply(&part.stored, at, part.bytes.len() as u32);
-        }
-        if self.tail.is_written() {
-            index.written = end;
-        }
-        Ok(())
-    }
-
-    /// Distributes parts over frames, and decides which frames start a new segment.
-    fn plan(&self, parts: &[Part]) -> Vec<PlannedFrame> {
-        let payload_max = WalOptions::payload_max(self.options.segment_bytes);
-        let total: usize = parts.iter().map(|part| part.bytes.len()).sum();
-        let current = self.current.as_ref().map_or(0, |current| current.len);
-        let mut room = (current.saturating_sub(self.end.offset + FRAME_HEADER)) as usize;
-        if total <= payload_max {
-            return vec![PlannedFrame {
-                new_segment: total > room || self.end.offset + FRAME_HEADER > current,
-                parts: parts.len(),
-            }];
-        }
-        let mut plan = Vec::new();
-        let mut frame = PlannedFrame {
-            new_segment: false,
-            parts: 0,
-        };
-        for part in parts {
-            let bytes = part.bytes.len();
-            if bytes > room {
-                if frame.parts > 0 {
-                    plan.push(frame);
-                }
-                frame = PlannedFrame {
-                    new_segment: true,
-                    parts: 0,
-                };
-                room = payload_max;
-            }
-            frame.parts += 1;
-            room -= bytes;
-        }
-        plan.push(frame);
-        plan
     }
 
     fn enter_segment(&mut self, number: u32) {
@@ -557,15 +438,3 @@ impl Wal {
         WalError::Failed(error)
     }
 }
-
-/// A frame to be written.
-#[derive(Clone, Copy, Debug)]
-struct PlannedFrame {
-    /// Whether the frame starts a new segment.
-    new_segment: bool,
-    /// The number of parts in the frame.
-    parts: usize,
-}
-
-const _: () =
-    assert!(FRAME_HEADER.is_multiple_of(FRAME_ALIGN) && RECORD_HEADER < FRAME_HEADER as usize);

@@ -9,6 +9,7 @@ pub mod ledger;
 /// For the ledger: what is checked out.
 pub const BUILT_FROM: Option<&str> = None;
 
+mod costs;
 mod groups;
 mod limits;
 mod page;
