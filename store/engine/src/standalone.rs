@@ -3,13 +3,15 @@
 //! Each write is encoded once and becomes one entry in the local group's log. The tree stores that
 //! entry's index as its applied index. Writes that arrive during a commit are committed together
 //! afterwards, with one append, one fsync and one insertion. A calling thread leads each commit
-//! (`commit`), so writes need no handoff to a dedicated writer thread.
+//! (`commit`), so writes need no handoff to a dedicated writer thread. A write that meets no other
+//! is encoded straight into the log's buffer.
 
 mod background;
 mod checkpoint;
 mod command;
 mod commit;
 mod scan;
+mod write;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use tinykv_sync::thread::JoinHandle;
 
 use bytes::Bytes;
 use tinykv_env::{Env, OsEnv};
-use tinykv_lsm::{Operation, Snapshot, Statistics, WriteBatch};
+use tinykv_lsm::{Snapshot, Statistics, WriteBatch};
 use tinykv_raft::{EntryId, GroupId, HardState, LogIndex, Term};
 use tinykv_sync::Mutex;
 use tinykv_wal::{Batch, Record};
@@ -27,13 +29,12 @@ use crate::{Engine, EngineError, Recovery, StandaloneOptions};
 
 use commit::{Committer, Log};
 pub use scan::{Direction, Scan};
+use write::Write;
 
 /// The only group in a standalone store's log.
 const LOCAL: GroupId = GroupId(1);
 /// The only term, since there are no elections.
 const TERM: Term = Term(1);
-/// Maximum key length, in bytes.
-const KEY_BYTES_MAX: usize = 64 << 10;
 
 /// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,16 +119,13 @@ impl Standalone {
         value: impl Into<Bytes>,
         durability: Durability,
     ) -> Result<(), EngineError> {
-        let mut batch = WriteBatch::new();
-        batch.put(key, value);
-        self.write(batch, durability)
+        let write = Write::put(key.into(), value.into());
+        self.inner.write(write, durability)
     }
 
     /// Removes a key. Removing a missing key is not an error.
     pub fn delete(&self, key: impl Into<Bytes>, durability: Durability) -> Result<(), EngineError> {
-        let mut batch = WriteBatch::new();
-        batch.delete(key);
-        self.write(batch, durability)
+        self.inner.write(Write::delete(key.into()), durability)
     }
 
     /// Writes a batch atomically: all of it becomes visible at once, and a crash preserves all of
@@ -137,8 +135,7 @@ impl Standalone {
     /// After a `Refused` or `Retry` error, nothing was written. After `Failed`, the batch may or
     /// may not have been applied, and every later write fails with the same error (D4).
     pub fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), EngineError> {
-        validate(&batch, self.inner.options.batch_bytes_max)?;
-        self.inner.write(batch, durability)
+        self.inner.write(Write::Batch(batch), durability)
     }
 
     /// Returns the value of a key, or `None` if the key does not exist.
@@ -277,6 +274,7 @@ fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
     Ok(Log {
         wal: recovery.writer,
         last,
+        applying: WriteBatch::new(),
     })
 }
 
@@ -291,38 +289,4 @@ fn born_at(index: LogIndex) -> Record {
         },
         truncated: EntryId { term: TERM, index },
     }
-}
-
-fn validate(batch: &WriteBatch, bytes_max: u64) -> Result<(), EngineError> {
-    if batch.bytes() > bytes_max {
-        return Err(EngineError::BatchTooLarge {
-            bytes: batch.bytes(),
-            bytes_max,
-        });
-    }
-    if !batch.applied_changes().is_empty() {
-        return Err(EngineError::InvalidInput(
-            "a batch for a standalone store must not set an applied index".to_owned(),
-        ));
-    }
-    for operation in batch.operations() {
-        let (Operation::Put { key, .. }
-        | Operation::Delete { key }
-        | Operation::DeleteRange { end: key, .. }) = operation
-        else {
-            return Err(EngineError::InvalidInput(
-                "a standalone store ingests no tables".to_owned(),
-            ));
-        };
-        if key.is_empty() {
-            return Err(EngineError::InvalidInput("a key is empty".to_owned()));
-        }
-        if key.len() > KEY_BYTES_MAX {
-            return Err(EngineError::InvalidInput(format!(
-                "a key of {} bytes is longer than {KEY_BYTES_MAX}",
-                key.len()
-            )));
-        }
-    }
-    Ok(())
 }

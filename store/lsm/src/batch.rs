@@ -46,7 +46,7 @@ impl Operation {
     }
 
     /// Returns the size of the operation's keys and value, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         let len = match self {
             Operation::Put { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),

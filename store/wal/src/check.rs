@@ -47,6 +47,17 @@ impl Check {
     }
 }
 
+/// Checks a single entry against the index.
+///
+/// # Panics
+/// Panics if the group is unknown, or if the entry would leave a gap or is truncated.
+pub(crate) fn check_entry(index: &Index, group: GroupId, id: EntryId) {
+    let Some(log) = index.groups.get(&group) else {
+        panic!("entries of group {group}, which is not in the log");
+    };
+    Outline::of(log).check_start(group, id);
+}
+
 /// The index as it will be after applying the records checked so far.
 struct View<'a> {
     index: &'a mut Index,
@@ -158,13 +169,7 @@ impl View<'_> {
             );
         }
         let outline = self.outline(group, "entries");
-        assert!(
-            first.id.index > outline.truncated.index && first.id.index <= outline.last.index.next(),
-            "group {group}: entries from {} do not follow a log from {} to {}",
-            first.id,
-            outline.truncated,
-            outline.last
-        );
+        outline.check_start(group, first.id);
         outline.last = last.id;
         outline.original_upto = outline.original_upto.min(first.id.index.previous());
         let spans = spans_of(entries);
@@ -249,6 +254,16 @@ impl Outline {
             original_upto: last.index,
             installing: log.state.installing.is_some(),
         }
+    }
+
+    /// Asserts that entries from `first` follow the log or overwrite part of it.
+    fn check_start(&self, group: GroupId, first: EntryId) {
+        assert!(
+            first.index > self.truncated.index && first.index <= self.last.index.next(),
+            "group {group}: entries from {first} do not follow a log from {} to {}",
+            self.truncated,
+            self.last
+        );
     }
 
     /// Creates the outline of an empty log that starts after `truncated`.

@@ -54,6 +54,28 @@ pub(crate) fn encode_entries(
     });
 }
 
+/// Like [`encode_entries`] for a single entry, whose command of `len` bytes `command` appends.
+pub(crate) fn encode_command(
+    log_id: u64,
+    out: &mut Vec<u8>,
+    group: GroupId,
+    id: EntryId,
+    len: usize,
+    command: &dyn Fn(&mut Vec<u8>),
+) {
+    record(log_id, out, kind::ENTRIES, |out| {
+        put(out, group.0);
+        put(out, id.index.0);
+        put(out, 1);
+        put(out, id.term.0);
+        out.push(1);
+        put(out, len as u64);
+        let end = out.len() + len;
+        command(out);
+        assert_eq!(out.len(), end, "the command of {id} is not {len} bytes");
+    });
+}
+
 /// Appends a record of any kind except entries to `out`.
 pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
     match stored {

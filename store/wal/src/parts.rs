@@ -1,10 +1,10 @@
 //! Encodes records into the buffer from which their frame is written.
 
-use tinykv_raft::{Entry, GroupId};
+use tinykv_raft::{Entry, EntryId, GroupId};
 
 use crate::codec::{self, RECORD_HEADER, entry_bytes_max, spans_of};
 use crate::frame::FRAME_HEADER;
-use crate::stored::Stored;
+use crate::stored::{Spans, Stored};
 use crate::{Batch, Record, WalError};
 
 /// Encoded records, laid out as one frame.
@@ -73,6 +73,29 @@ impl Parts {
             }
         }
         self.check_sizes(payload_max)
+    }
+
+    /// Replaces the records with one entry, whose command of `len` bytes `command` appends.
+    pub(crate) fn set_command(
+        &mut self,
+        log_id: u64,
+        group: GroupId,
+        id: EntryId,
+        len: usize,
+        command: &dyn Fn(&mut Vec<u8>),
+    ) {
+        self.reset(len + RECORD_BYTES_UNCOUNTED);
+        codec::encode_command(log_id, &mut self.frame, group, id, len, command);
+        let mut spans = Spans::None;
+        spans.push(id);
+        self.list.push(Part {
+            len: self.payload().len(),
+            stored: Stored::Entries {
+                group,
+                spans,
+                carried: false,
+            },
+        });
     }
 
     /// Fails if a record is larger than `payload_max`.

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tinykv_env::{Env, ErrorClass, classify};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{GroupId, LogIndex};
+use tinykv_raft::{EntryId, GroupId, LogIndex};
 
-use crate::check::Check;
+use crate::check::{Check, check_entry};
 use crate::frame::{SYNC_ALIGN, align};
 use crate::index::{Index, SegmentUse};
 use crate::parts::Parts;
@@ -172,6 +172,29 @@ impl Wal {
             .parts
             .set_batch(self.log_id, batch, checked, payload_max);
         self.write_encoded(encoded, purpose)
+    }
+
+    /// Appends one entry, with the same result as [`Wal::append`] for a batch of only that entry.
+    /// `command` appends the entry's command, which is `len` bytes long, to the log's own buffer. It
+    /// must not change the bytes that are already there.
+    ///
+    /// # Errors
+    /// Same as [`Wal::append`].
+    ///
+    /// # Panics
+    /// Panics like [`Wal::append`], and if `command` does not append exactly `len` bytes.
+    pub fn append_command(
+        &mut self,
+        group: GroupId,
+        id: EntryId,
+        len: usize,
+        command: &dyn Fn(&mut Vec<u8>),
+    ) -> Result<Position, WalError> {
+        self.usable()?;
+        check_entry(&self.index.lock(), group, id);
+        self.parts.set_command(self.log_id, group, id, len, command);
+        let encoded = self.parts.check_sizes(self.record_bytes_max());
+        self.write_encoded(encoded, Purpose::Ordinary)
     }
 
     /// Writes the caller's records in `self.parts`, unless their encoding has failed.

@@ -9,31 +9,47 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 
-/// Encodes a batch into a new allocation.
-pub(super) fn encode(batch: &WriteBatch) -> Bytes {
-    const OVERHEAD: usize = 9;
-    let mut out = Vec::with_capacity(1 + batch.bytes() as usize + OVERHEAD * batch.len());
+/// Returns the size of the encoded operations, in bytes.
+pub(super) fn encoded_len(operations: &[Operation]) -> usize {
+    const LENGTH: usize = size_of::<u32>();
+    let len = |operation: &Operation| match operation {
+        Operation::Put { key, value } => 1 + 2 * LENGTH + key.len() + value.len(),
+        Operation::Delete { key } => 1 + LENGTH + key.len(),
+        Operation::DeleteRange { start, end } => 1 + 2 * LENGTH + start.len() + end.len(),
+        Operation::Ingest(_) => unreachable!("such a batch is refused"),
+    };
+    1 + operations.iter().map(len).sum::<usize>()
+}
+
+/// Encodes operations into a new allocation.
+pub(super) fn encode(operations: &[Operation]) -> Bytes {
+    let mut out = Vec::with_capacity(encoded_len(operations));
+    encode_into(&mut out, operations);
+    Bytes::from(out)
+}
+
+/// Appends the encoded operations to `out`.
+pub(super) fn encode_into(out: &mut Vec<u8>, operations: &[Operation]) {
     out.push(VERSION);
-    for operation in batch.operations() {
+    for operation in operations {
         match operation {
             Operation::Put { key, value } => {
                 out.push(PUT);
-                put_bytes(&mut out, key);
-                put_bytes(&mut out, value);
+                put_bytes(out, key);
+                put_bytes(out, value);
             }
             Operation::Delete { key } => {
                 out.push(DELETE);
-                put_bytes(&mut out, key);
+                put_bytes(out, key);
             }
             Operation::DeleteRange { start, end } => {
                 out.push(DELETE_RANGE);
-                put_bytes(&mut out, start);
-                put_bytes(&mut out, end);
+                put_bytes(out, start);
+                put_bytes(out, end);
             }
             Operation::Ingest(_) => unreachable!("such a batch is refused"),
         }
     }
-    Bytes::from(out)
 }
 
 /// Decodes a batch, or returns `None` if the bytes are not in a known format. Keys and values share

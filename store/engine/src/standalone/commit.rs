@@ -21,7 +21,7 @@ use tinykv_raft::{Entry, EntryId, LogIndex, Payload};
 use tinykv_sync::{Condvar, Mutex, MutexGuard};
 use tinykv_wal::{Batch, Record, Wal, WalError};
 
-use super::{Durability, LOCAL, TERM, command};
+use super::{Durability, LOCAL, TERM, Write, command};
 use crate::{EngineError, ErrorKind, StandaloneOptions};
 
 /// Maximum overhead of an entry's log record beyond its payload, in bytes.
@@ -53,6 +53,9 @@ pub(super) struct Log {
     pub(super) wal: Wal,
     /// The index of the last entry appended.
     pub(super) last: LogIndex,
+    /// The batch in which writes are applied to the tree. It is empty between commits, and kept for
+    /// its allocations.
+    pub(super) applying: WriteBatch,
 }
 
 impl Log {
@@ -63,7 +66,7 @@ impl Log {
         let index = self.last.next();
         let entry = Entry {
             id: EntryId { term: TERM, index },
-            payload: Payload::Command(command::encode(&WriteBatch::new())),
+            payload: Payload::Command(command::encode(&[])),
         };
         let void = Batch::from(vec![Record::Entries {
             group: LOCAL,
@@ -94,8 +97,8 @@ struct Queue {
 #[derive(Debug)]
 struct Ticket {
     command: Bytes,
-    /// The batch, until the leader takes it.
-    batch: Mutex<WriteBatch>,
+    /// The operations, until the leader takes them.
+    write: Mutex<Option<Write>>,
     bytes: u64,
     durability: Durability,
     outcome: Mutex<Option<Result<(), EngineError>>>,

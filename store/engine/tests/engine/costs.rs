@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::path::Path;
 
 use bytes::Bytes;
-use tinykv_engine::{Engine, EngineOptions, WriteBatch};
+use tinykv_engine::{Durability, Engine, EngineOptions, Standalone, StandaloneOptions, WriteBatch};
 use tinykv_env::{Call, OsEnv, SimEnv};
 use tinykv_lsm::OriginId;
 use tinykv_raft::{Entry, EntryId, GroupId, HardState, LogIndex, Payload, Term};
@@ -110,4 +110,23 @@ fn rounds_allocate_only_to_grow() {
         });
     }
     assert!(allocations < ROUNDS / 2, "{allocations}");
+}
+
+#[test]
+fn single_embedded_writes_allocate_only_to_grow() {
+    const KEYS: u64 = 2000;
+    let dir = tempfile::tempdir().expect("directory");
+    let store = Standalone::open_dir(dir.path(), StandaloneOptions::default()).expect("open");
+    let keys = |number: u64| (number.to_string(), number.to_string());
+    let keys = (0..KEYS)
+        .map(keys)
+        .map(|(one, other)| (Bytes::from(one), Bytes::from(other)));
+    let keys = Vec::from_iter(keys);
+    let allocations = allocations_of(|| {
+        for (put, deleted) in keys {
+            store.put(put, VALUE, Durability::Buffered).expect("put");
+            store.delete(deleted, Durability::Buffered).expect("delete");
+        }
+    });
+    assert!(allocations < KEYS / 10, "{allocations}");
 }

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use tinykv_env::{Call, CrashMode, Env, Fault, SystemError};
+use tinykv_env::{Call, CrashMode, DirEntry, Env, Fault, SystemError};
 use tinykv_raft::{Entry, EntryId, GroupId, HardState, LogIndex, Payload, Term};
-use tinykv_wal::{Batch, ReadError, Record, Wal, WalError, WalOptions};
+use tinykv_wal::{Batch, Position, ReadError, Record, Wal, WalError, WalOptions};
 
 use crate::trace::{DIR, Life, small_options};
 
@@ -40,6 +40,46 @@ fn entries(group: GroupId, first: u64, count: u64, bytes: usize) -> Batch {
 
 fn open(life: &Life) -> (Wal, tinykv_wal::Recovered) {
     Wal::open(life.env.shared(), Path::new(DIR), life.options.clone()).expect("open")
+}
+
+/// Appends an entry like [`entry`]'s with `append_command`.
+fn append_command(wal: &mut Wal, index: u64, bytes: usize) -> Result<Position, WalError> {
+    let command = |out: &mut Vec<u8>| out.resize(out.len() + bytes, 7);
+    wal.append_command(GROUP, entry(index, 0).id, bytes, &command)
+}
+
+#[test]
+fn a_command_is_written_like_a_batch_of_its_entry() {
+    let written = |append: fn(&mut Wal, u64, usize) -> Result<Position, WalError>| {
+        let life = Life::new(1);
+        let (mut wal, _) = open(&life);
+        wal.append(&birth(GROUP)).expect("append");
+        for index in (1..150).chain(140..200) {
+            append(&mut wal, index, index as usize - 1).expect("append");
+        }
+        let refused = append(&mut wal, 200, 1 << 20).expect_err("too large");
+        wal.sync().expect("sync");
+        let read = |file: DirEntry| {
+            let mut bytes = vec![0; file.len as usize];
+            let opened = life.env.open(&Path::new(DIR).join(file.name));
+            let read = opened.and_then(|file| file.read_exact_at(&mut bytes, 0));
+            read.expect("read");
+            bytes
+        };
+        let files = life.env.list_dir(Path::new(DIR)).expect("list");
+        let files = Vec::from_iter(files.into_iter().map(read));
+        (refused.to_string(), wal.reader().extent(GROUP), files)
+    };
+    let by_batches = written(|wal, index, bytes| wal.append(&entries(GROUP, index, 1, bytes)));
+    assert!(written(append_command) == by_batches);
+}
+
+#[test]
+#[should_panic(expected = "do not follow a log")]
+fn a_command_may_leave_no_gap() {
+    let (mut wal, _) = open(&Life::new(1));
+    wal.append(&birth(GROUP)).expect("append");
+    append_command(&mut wal, 2, 10).expect("it panics first");
 }
 
 #[test]

@@ -2,47 +2,77 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tinykv_lsm::{OriginId, WriteBatch};
-use tinykv_raft::{Entry, EntryId, Payload};
+use tinykv_raft::{Entry, EntryId, LogIndex, Payload};
 use tinykv_sync::{Mutex, MutexGuard};
-use tinykv_wal::{Batch, Record, WalError};
+use tinykv_wal::{Batch, Position, Record, Wal, WalError};
 
 use super::{Leadership, Log, Queue, Ticket};
 use crate::EngineError;
-use crate::standalone::{Durability, Inner, LOCAL, TERM, command};
+use crate::standalone::{Durability, Inner, LOCAL, TERM, Write, command};
+
+/// Maximum number of operations for which [`Log::applying`] keeps its allocation.
+const OPERATIONS_KEPT_MAX: usize = 4096;
 
 impl Inner {
     /// Commits one caller's write, queueing it if necessary, and returns the result.
     pub(in crate::standalone) fn write(
         &self,
-        batch: WriteBatch,
+        write: Write,
         durability: Durability,
     ) -> Result<(), EngineError> {
-        self.admit(batch.bytes())?;
-        let command = command::encode(&batch);
-        if command.len() > self.committer.command_bytes_max {
+        write.validate(self.options.batch_bytes_max)?;
+        self.admit(write.bytes())?;
+        let len = command::encoded_len(write.operations());
+        if len > self.committer.command_bytes_max {
             return Err(EngineError::BatchTooLarge {
-                bytes: command.len() as u64,
+                bytes: len as u64,
                 bytes_max: self.committer.command_bytes_max as u64,
             });
         }
-        let bytes = command.len() as u64;
-        let mut queue = self.committer.queue.lock();
+        let queue = self.committer.queue.lock();
         queue.accepting()?;
         if queue.may_lead() && queue.waiting.is_empty() {
-            self.committer
-                .lead_now(queue, |log| self.commit(log, [command], batch, durability))?;
-            self.after_write(bytes);
-            return Ok(());
+            let commit = |log: &mut Log| self.commit_alone(log, write, len, durability);
+            self.committer.lead_now(queue, commit)?;
+        } else {
+            drop(queue);
+            self.commit_queued(write, durability)?;
         }
+        self.after_write(len as u64);
+        Ok(())
+    }
+
+    /// Commits a write that meets no other. Its command is `len` bytes long.
+    fn commit_alone(
+        &self,
+        log: &mut Log,
+        write: Write,
+        len: usize,
+        durability: Durability,
+    ) -> Result<(), EngineError> {
+        let index = log.last.next();
+        let id = EntryId { term: TERM, index };
+        let encode = |out: &mut Vec<u8>| command::encode_into(out, write.operations());
+        let append = |wal: &mut Wal| wal.append_command(LOCAL, id, len, &encode);
+        self.append(log, index, append, durability)?;
+        write.add_to(&mut log.applying);
+        self.apply(log)
+    }
+
+    /// Queues a write, and waits until this thread or another has committed its group.
+    fn commit_queued(&self, write: Write, durability: Durability) -> Result<(), EngineError> {
+        // Encode here, so that the writers of a group share that work.
+        let command = command::encode(write.operations());
         let ticket = Arc::new(Ticket {
-            bytes,
+            bytes: command.len() as u64,
             command,
-            batch: Mutex::new(batch),
+            write: Mutex::new(Some(write)),
             durability,
             outcome: Mutex::new(None),
         });
+        let mut queue = self.committer.queue.lock();
+        queue.accepting()?;
         queue.waiting.push_back(ticket.clone());
         let outcome = loop {
             if let Some(outcome) = ticket.outcome.lock().take() {
@@ -59,10 +89,7 @@ impl Inner {
                 self.committer.changed.notify_all();
             }
         }
-        drop(queue);
-        outcome?;
-        self.after_write(ticket.bytes);
-        Ok(())
+        outcome
     }
 
     /// Commits the oldest group as its leader.
@@ -88,13 +115,8 @@ impl Inner {
         };
         let accepting = queue.accepting();
         let leadership = Leadership::take(&self.committer, queue);
-        let mut all = WriteBatch::new();
-        for ticket in &group {
-            all.append(std::mem::take(&mut *ticket.batch.lock()));
-        }
-        let commands = group.iter().map(|it| it.command.clone());
         let result = accepting
-            .and_then(|()| self.commit(&mut self.committer.log.lock(), commands, all, durability));
+            .and_then(|()| self.commit_group(&mut self.committer.log.lock(), &group, durability));
         for ticket in group {
             *ticket.outcome.lock() = Some(result.clone());
         }
@@ -105,34 +127,49 @@ impl Inner {
         self.committer.queue.lock()
     }
 
-    /// Appends the commands to the log, syncs if required, and applies the batch to the tree.
-    fn commit(
+    /// Commits the writes of a group as one record, with an entry for each.
+    fn commit_group(
         &self,
         log: &mut Log,
-        commands: impl IntoIterator<Item = Bytes>,
-        mut all: WriteBatch,
+        group: &[Arc<Ticket>],
         durability: Durability,
     ) -> Result<(), EngineError> {
         let mut last = log.last;
-        let entry = |command| {
+        let entry = |ticket: &Arc<Ticket>| {
             last = last.next();
             Entry {
                 id: EntryId {
                     term: TERM,
                     index: last,
                 },
-                payload: Payload::Command(command),
+                payload: Payload::Command(ticket.command.clone()),
             }
         };
-        let entries: Vec<Entry> = commands.into_iter().map(entry).collect();
         let batch = Batch::from(vec![Record::Entries {
             group: LOCAL,
-            entries,
+            entries: group.iter().map(entry).collect(),
         }]);
-        match log.wal.append(&batch) {
+        self.append(log, last, |wal| wal.append(&batch), durability)?;
+        for ticket in group {
+            let write = ticket.write.lock().take();
+            let write = write.expect("a ticket is in one group");
+            write.add_to(&mut log.applying);
+        }
+        self.apply(log)
+    }
+
+    /// Calls `append` to add the entries up to `last` to the log, and syncs if required.
+    fn append(
+        &self,
+        log: &mut Log,
+        last: LogIndex,
+        append: impl Fn(&mut Wal) -> Result<Position, WalError>,
+        durability: Durability,
+    ) -> Result<(), EngineError> {
+        match append(&mut log.wal) {
             Err(WalError::Full { .. }) => {
                 self.make_room(log)?;
-                log.wal.append(&batch)?;
+                append(&mut log.wal)?;
             }
             other => {
                 other?;
@@ -145,13 +182,19 @@ impl Inner {
             return Err(error.into());
         }
         log.last = last;
+        Ok(())
+    }
 
-        all.applied(OriginId(LOCAL.0), last.0);
+    /// Applies the operations of the entries that were just appended to the tree.
+    fn apply(&self, log: &mut Log) -> Result<(), EngineError> {
+        log.applying.applied(OriginId(LOCAL.0), log.last.0);
         // Bypass `Engine::write`, because buffered writes are applied before they are durable. The
         // log is synced before they are flushed (`run_job`).
-        match self.engine.lsm().write(&all) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(EngineError::Diverged(error)),
+        let written = self.engine.lsm().write(&log.applying);
+        match log.applying.len() > OPERATIONS_KEPT_MAX {
+            true => log.applying = WriteBatch::new(),
+            false => log.applying.clear(),
         }
+        written.map(|_| ()).map_err(EngineError::Diverged)
     }
 }
