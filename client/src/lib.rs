@@ -88,7 +88,7 @@ pub use raw::{
     Condition, EncodedSteps, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions,
     RawClient, ScanStream, StepsError, Swap, WriteBatch,
 };
-pub use route_fallback::{OwnStore, RouteFallback};
+pub use route_fallback::{DirectStore, OwnStore, RouteFallback};
 pub use tinykv_tls::{Credentials, Tls, TlsError};
 pub use transaction::{
     HeldLock, History, Hold, Snapshot, Timestamp, Transaction, TransactionClient, TransactionError,

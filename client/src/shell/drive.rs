@@ -28,7 +28,7 @@ use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, CallError, Link, PlacementRequest};
 use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
-use crate::route_fallback::{OwnStore, RouteFallback};
+use crate::route_fallback::{InProcess, RouteFallback};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
 use crate::simulation::Host;
 use crate::wire;
@@ -53,7 +53,7 @@ pub(crate) struct Driver {
     /// Used when placement does not answer.
     fallback: Option<Arc<dyn RouteFallback>>,
     /// The store of this process, if there is one.
-    own: Option<OwnStore>,
+    own: Option<InProcess>,
     routes: Mutex<Routes>,
     /// Generates the seeds of calls.
     seeds: Mutex<Random>,
@@ -91,7 +91,7 @@ impl Driver {
             ),
             key_view,
             connections,
-            own: fallback.as_ref().and_then(|known| known.own_store()),
+            own: fallback.as_deref().and_then(InProcess::of),
             fallback,
             routes: Mutex::new(Routes::new()),
             seeds: Mutex::new(Random::new(random_seed())),

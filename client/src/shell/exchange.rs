@@ -13,12 +13,12 @@ use super::clock::Clock;
 use super::connections::{Connection, Connections, has_cause, last_cause};
 use super::messages::{Messages, Via};
 use crate::retry::{Failure, Target};
-use crate::route_fallback::OwnStore;
+use crate::route_fallback::InProcess;
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
 pub(super) async fn exchange(
     connections: &Connections,
-    own: Option<&OwnStore>,
+    own: Option<&InProcess>,
     clock: Clock,
     target: &Target,
     messages: &mut dyn Messages,
@@ -26,7 +26,7 @@ pub(super) async fn exchange(
     let began = clock.now();
     let deadline = began + target.timeout;
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
-        let sent = messages.send(Via::OwnStore(own.clone()), target.timeout);
+        let sent = messages.send(Via::InProcess(own), target.timeout);
         return match timeout_at(clock.instant(deadline), sent).await {
             Ok(Ok(verdict)) => verdict,
             Ok(Err(status)) => Err(classify(&status, target.timeout)),

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tinykv_proto::kvrpcpb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
@@ -16,15 +17,15 @@ use super::batch_stream::REQUEST_BYTES_MAX;
 use super::rpc::{MakeRequest, Rpc};
 use crate::error::Error;
 use crate::retry::{Failure, Target};
-use crate::route_fallback::OwnStore;
+use crate::route_fallback::InProcess;
 use crate::wire::verdict;
 
 /// The transport of a unary call.
-pub(super) enum Via {
+pub(super) enum Via<'a> {
     /// A connection to a store.
     Channel(Channel),
     /// The store of this process.
-    OwnStore(OwnStore),
+    InProcess(&'a InProcess),
 }
 
 /// Builds the request of each attempt, and keeps the response that ends the call.
@@ -40,11 +41,11 @@ pub(super) trait Messages: Send {
 
     /// Sends the prepared request as a unary call and keeps its response. The inner error is a
     /// failure that the response reports.
-    fn send(
-        &mut self,
-        via: Via,
+    fn send<'a>(
+        &'a mut self,
+        via: Via<'a>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<(), Failure>, Status>>;
+    ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>>;
 }
 
 /// The messages of a call with requests of type `R`.
@@ -103,19 +104,21 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         }
     }
 
-    fn send(
-        &mut self,
-        via: Via,
+    fn send<'a>(
+        &'a mut self,
+        via: Via<'a>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<(), Failure>, Status>> {
+    ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>> {
         let mut request = Request::new(self.request.take().expect("it is prepared first"));
-        request.set_timeout(timeout);
-        Box::pin(async move {
-            let response = match via {
-                Via::Channel(channel) => R::unary(channel, request).await,
-                Via::OwnStore(store) => R::within(store, request).await,
-            };
-            Ok(self.keep(response?.into_inner()))
-        })
+        // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
+        if !matches!(via, Via::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
+            request.set_timeout(timeout);
+        }
+        let sent = match via {
+            Via::Channel(channel) => R::unary(channel, request).boxed(),
+            Via::InProcess(InProcess::Service(store)) => R::within(store.clone(), request).boxed(),
+            Via::InProcess(InProcess::Direct(store)) => R::direct(store, request),
+        };
+        Box::pin(async move { Ok(self.keep(sent.await?.into_inner())) })
     }
 }

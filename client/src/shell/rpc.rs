@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tinykv_proto::kvrpcpb;
-use tinykv_proto::store;
 use tinykv_proto::store::store_client::StoreClient;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
+use tinykv_proto::{kvrpcpb, store};
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
@@ -17,7 +16,7 @@ use super::Driver;
 use super::messages::MessagesOf;
 use crate::error::Error;
 use crate::retry::{Access, Target};
-use crate::route_fallback::OwnStore;
+use crate::route_fallback::{DirectStore, OwnStore};
 use crate::routing::{Point, Route};
 use crate::wire::Ask;
 
@@ -55,11 +54,19 @@ pub(crate) trait Rpc: Ask {
     where
         Self: Sized;
 
-    /// Sends the request to the store in this process.
+    /// Sends the request to the gRPC service of the store in this process.
     fn within(
         store: OwnStore,
         request: Request<Self>,
     ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send
+    where
+        Self: Sized;
+
+    /// Passes the request to its handler in this process.
+    fn direct(
+        store: &DirectStore,
+        request: Request<Self>,
+    ) -> BoxFuture<'_, Result<Response<Self::Response>, Status>>
     where
         Self: Sized;
 
@@ -79,6 +86,8 @@ pub(crate) trait Rpc: Ask {
 }
 
 macro_rules! rpc {
+    (@handlers $store:ident, TikvClient) => { $store.tikv };
+    (@handlers $store:ident, StoreClient) => { $store.store };
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
         impl Rpc for $request {
             fn drive<'a>(
@@ -111,6 +120,13 @@ macro_rules! rpc {
             ) -> Result<Response<Self::Response>, Status> {
                 let mut client = $client::new(store).max_decoding_message_size(RESPONSE_BYTES_MAX);
                 client.$method(request).await
+            }
+
+            fn direct(
+                store: &DirectStore,
+                request: Request<Self>,
+            ) -> BoxFuture<'_, Result<Response<Self::Response>, Status>> {
+                rpc!(@handlers store, $client).$method(request)
             }
 
             $(

@@ -29,6 +29,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
+pub(crate) use tikv::Node;
 pub(crate) use wire::Wire;
 
 /// A store's injected reaction to its next request.
@@ -217,7 +218,7 @@ impl Fake {
         let mut servers = JoinSet::new();
         let mut stores = BTreeMap::new();
         for id in 1..=3 {
-            let node = tikv::Node {
+            let node = Node {
                 id,
                 world: world.clone(),
             };
@@ -284,6 +285,12 @@ impl Fake {
     /// Locks and returns the shared state.
     pub(crate) fn world(&self) -> MutexGuard<'_, World> {
         self.world.lock().expect("no panic")
+    }
+
+    /// Returns the handlers of a store.
+    pub(crate) fn node(&self, id: u64) -> Node {
+        let world = self.world.clone();
+        Node { id, world }
     }
 
     pub(crate) fn placement_addresses(&self) -> Vec<String> {

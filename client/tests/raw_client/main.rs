@@ -2,6 +2,7 @@
 
 mod fake;
 mod given_up;
+mod in_process;
 mod members;
 mod page;
 mod spans;

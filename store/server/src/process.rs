@@ -42,7 +42,6 @@ use tinykv_proto::metapb;
 use tinykv_redis::{RespServer, ServerParts};
 use tinykv_replica::{ShardConfig, StoreId};
 use tokio::runtime::Handle;
-use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
@@ -250,7 +249,7 @@ impl Store {
         checker.register(&mut registry);
         load_splits.register(&mut registry);
         if let Some(listener) = listeners.resp {
-            let own = (node.handle(), services.routes());
+            let own = (node.handle(), Arc::new(services.clone()));
             let client = own_client(&settings, listening_on, own, stores);
             let process = (&env, &shares, &memory);
             let parts = resp_parts(
@@ -402,7 +401,7 @@ fn members(settings: &Settings) -> Vec<String> {
 fn own_client(
     settings: &Settings,
     listening_on: SocketAddr,
-    (node, routes): (NodeHandle<StoreMachine>, Routes),
+    (node, services): (NodeHandle<StoreMachine>, Arc<Services>),
     stores: Arc<Stores>,
 ) -> RawClient {
     let own_address = settings.advertised(listening_on);
@@ -410,7 +409,7 @@ fn own_client(
         node,
         stores,
         own_address,
-        routes,
+        services,
     };
     let credentials = known.stores.credentials();
     RawClient::beside_with(

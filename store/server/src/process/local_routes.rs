@@ -1,20 +1,19 @@
 //! Local routing for the store's embedded client. Commands for local regions keep working without
-//! placement, and need no connection if this store leads the region.
+//! placement, and call its handlers directly if this store leads the region.
 
 use std::fmt;
 use std::sync::Arc;
 
 use tinykv_client::routing::{Point, Route, StoreId};
-use tinykv_client::{OwnStore, RouteFallback, wire};
+use tinykv_client::{DirectStore, RouteFallback, wire};
 use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_replica as replica;
-use tonic::codegen::Service;
-use tonic::service::Routes;
 
+use super::services::Services;
 use crate::context::convert::region_to_proto;
 use crate::context::placement::Stores;
 
@@ -26,8 +25,8 @@ pub(crate) struct OwnRegions {
     pub(crate) stores: Arc<Stores>,
     /// This store's address.
     pub(crate) own_address: String,
-    /// This store's gRPC services.
-    pub(crate) routes: Routes,
+    /// This store's handlers.
+    pub(crate) services: Arc<Services>,
 }
 
 impl fmt::Debug for OwnRegions {
@@ -50,17 +49,9 @@ impl RouteFallback for OwnRegions {
         }
     }
 
-    fn own_store(&self) -> Option<OwnStore> {
-        Some(self.serve())
-    }
-}
-
-impl OwnRegions {
-    /// Returns in-process access to this store's gRPC services.
-    fn serve(&self) -> OwnStore {
-        let routes = self.routes.clone();
+    fn direct_store(&self) -> Option<DirectStore> {
         let id = StoreId(self.node.identity().member_id);
-        OwnStore::new(id, move |request| Box::pin(routes.clone().call(request)))
+        Some(DirectStore::new(id, Arc::clone(&self.services)))
     }
 }
 
