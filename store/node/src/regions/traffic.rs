@@ -125,6 +125,15 @@ impl Traffic {
         }
     }
 
+    /// Like [`Traffic::sample`] for one span, but calls `span` only if the sample keeps it.
+    pub fn sample_with(&self, span: impl FnOnce() -> Span) {
+        if let Some(mut samples) = self.samples.try_lock()
+            && let Some(reservoir) = samples.as_mut()
+        {
+            reservoir.offer_with(span);
+        }
+    }
+
     /// Starts sampling into an empty reservoir.
     pub fn watch(&self, reservoir: Reservoir) {
         *self.samples.lock() = Some(reservoir);

@@ -17,7 +17,7 @@ pub(crate) fn on_get(traffic: &Traffic, space: Space, key: &Bytes, value: Option
     let bytes = value.map_or(0, |value| key.len() + value.len());
     traffic.on_read(1, 1, bytes as u64);
     if traffic.is_watched() {
-        traffic.sample([Span::key(&space.engine_key(key))]);
+        traffic.sample_with(|| Span::key(&space.engine_key(key)));
     }
 }
 

@@ -71,19 +71,25 @@ impl Reservoir {
 
     /// Offers the next request, which may or may not be kept.
     pub fn offer(&mut self, span: Span) {
-        let sample = Sample {
-            position: self.offered,
-            span,
+        self.offer_with(|| span);
+    }
+
+    /// Like [`Reservoir::offer`], but calls `span` only if the request is kept.
+    pub fn offer_with(&mut self, span: impl FnOnce() -> Span) {
+        let position = self.offered;
+        let sample = || Sample {
+            position,
+            span: span(),
         };
         self.offered += 1;
         if self.samples.len() < self.capacity {
-            self.samples.push(sample);
+            self.samples.push(sample());
             return;
         }
         let place = self.next_random() % self.offered;
         let place = usize::try_from(place).unwrap_or(usize::MAX);
         if let Some(old) = self.samples.get_mut(place) {
-            *old = sample;
+            *old = sample();
         }
     }
 
