@@ -24,7 +24,10 @@ fn resp(bytes: &[u8]) {
         for mut input in bytes.chunks(size) {
             while let Some(next) = splitter.next(&mut input).transpose() {
                 let is_fatal = next.as_ref().is_err_and(|error| !error.is_passed());
-                found.push(next.ok());
+                found.push(next.clone().ok());
+                if let Ok(command) = next {
+                    splitter.recycle(command);
+                }
                 if is_fatal {
                     return found;
                 }

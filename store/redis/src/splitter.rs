@@ -10,6 +10,8 @@
 //! an argument must be followed by CR LF. A command that is merely too long is skipped without
 //! being buffered, and then rejected.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use tinykv_keys::VALUE_BYTES_MAX;
 
@@ -37,6 +39,9 @@ pub(super) const ARGUMENT_COST_BYTES: usize = 64;
 
 /// Maximum number of argument slots reserved before the first argument arrives.
 const ARGUMENTS_AT_FIRST: usize = 8;
+
+/// Maximum length in bytes of a command name that is kept for the next command.
+const KEPT_NAME_BYTES_MAX: usize = 32;
 
 /// The reason a request was rejected. Most variants also end the connection. The messages match
 /// Redis's wherever it has one.
@@ -86,6 +91,8 @@ pub(super) struct Splitter {
     line: Vec<u8>,
     /// The completed arguments.
     arguments: Vec<Bytes>,
+    /// The name of an earlier command, which is reused if a command has the same one.
+    name: Option<Bytes>,
     /// Total size of the completed arguments.
     finished: usize,
     /// The size charged for the completed and current arguments; see [`COMMAND_BYTES_MAX`].
@@ -163,6 +170,16 @@ impl Splitter {
         Ok(None)
     }
 
+    /// Takes back the command that [`Splitter::next`] has just returned, so that the next one can
+    /// reuse its list and its name. Large ones are freed.
+    pub(super) fn recycle(&mut self, mut command: Vec<Bytes>) {
+        let name = command.drain(..).next();
+        self.name = name.filter(|name| name.len() <= KEPT_NAME_BYTES_MAX);
+        if command.capacity() <= ARGUMENTS_AT_FIRST && self.arguments.is_empty() {
+            self.arguments = command;
+        }
+    }
+
     /// Returns the memory held for the incomplete command.
     pub(super) fn held(&self) -> usize {
         let in_progress = match &self.state {
@@ -201,7 +218,7 @@ impl Splitter {
                 let left = *left;
                 match take_line(&mut self.line, input, "bulk count string")? {
                     None => Ok(None),
-                    Some(line) => self.on_length(&line, left, input.len()),
+                    Some(line) => self.on_length(&line, left, input),
                 }
             }
             State::Argument { left, data, length } => {
@@ -267,13 +284,12 @@ impl Splitter {
         Ok(None)
     }
 
-    /// Handles an argument's length line. `arrived` is the number of input bytes already available
-    /// after that line.
+    /// Handles an argument's length line. `input` holds the bytes that have arrived after that line.
     fn on_length(
         &mut self,
         line: &[u8],
         left: usize,
-        arrived: usize,
+        input: &mut &[u8],
     ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some((b'$', digits)) = line.split_first() else {
             return Err(ProtocolError::NoDollar(*line.first().unwrap_or(&b'\r')));
@@ -309,9 +325,20 @@ impl Splitter {
             self.state = State::Passed { left, bytes };
             return Ok(None);
         }
+        let is_next = |name: &mut Bytes| name.len() == length && input.starts_with(name);
+        if let Some(name) = self.name.take_if(is_next) {
+            *input = &input[length..];
+            self.finished += length;
+            self.arguments.push(name);
+            self.state = State::End {
+                left: left - 1,
+                cr: false,
+            };
+            return Ok(None);
+        }
         self.state = State::Argument {
             left,
-            data: Vec::with_capacity(length.min(arrived)),
+            data: Vec::with_capacity(length.min(input.len())),
             length,
         };
         Ok(None)
@@ -319,27 +346,32 @@ impl Splitter {
 }
 
 /// Consumes a line from the front of `input`, continuing any partial line in `line`. Returns the
-/// complete line without its LF or CR LF.
-fn take_line(
+/// complete line without its LF or CR LF. A line that arrives in one piece is not copied.
+fn take_line<'a>(
     line: &mut Vec<u8>,
-    input: &mut &[u8],
+    input: &mut &'a [u8],
     what: &'static str,
-) -> Result<Option<Vec<u8>>, ProtocolError> {
+) -> Result<Option<Cow<'a, [u8]>>, ProtocolError> {
     let end = input.iter().position(|byte| *byte == b'\n');
     let taken = end.unwrap_or(input.len());
     if line.len() + taken > LINE_BYTES_MAX {
         return Err(ProtocolError::LineTooLong(what));
     }
-    line.extend_from_slice(&input[..taken]);
-    *input = &input[taken..];
+    let piece;
+    (piece, *input) = input.split_at(taken);
     if end.is_none() {
+        line.extend_from_slice(piece);
         return Ok(None);
     }
     *input = &input[1..];
+    if line.is_empty() {
+        return Ok(Some(piece.strip_suffix(b"\r").unwrap_or(piece).into()));
+    }
+    line.extend_from_slice(piece);
     if line.last() == Some(&b'\r') {
         line.pop();
     }
-    Ok(Some(std::mem::take(line)))
+    Ok(Some(std::mem::take(line).into()))
 }
 
 /// Reserves room for `more` bytes by doubling the capacity, but never beyond the final `length`.

@@ -69,7 +69,10 @@ impl Connection<'_> {
                         rest: input.to_vec(),
                     });
                 }
-                Ok(Some(words)) => self.on_command(&words),
+                Ok(Some(words)) => {
+                    self.on_command(&words);
+                    self.splitter.recycle(words);
+                }
                 Ok(None) => break,
                 Err(error) if error.is_passed() => {
                     self.session.spoil();

@@ -14,7 +14,10 @@ fn split<'a>(
         let mut input = piece;
         loop {
             match splitter.next(&mut input) {
-                Ok(Some(command)) => commands.push(command),
+                Ok(Some(command)) => {
+                    commands.push(command.clone());
+                    splitter.recycle(command);
+                }
                 Ok(None) => break,
                 Err(error) => return (commands, Some(error)),
             }
@@ -54,6 +57,17 @@ fn arrays_and_lines_may_alternate() {
     let expected: [&[&[u8]]; 4] = [&[b"GET", b"a"], &[b"PING"], &[b"get", b"a b"], &[b""]];
     assert_eq!(commands, expected);
     assert_eq!(error, None);
+}
+
+#[test]
+fn only_an_equal_name_is_reused() {
+    let names = ["GET", "GET", "GETEX", "GET", "GE", "SET", "set"];
+    let sent = names.map(|name| vec![name.as_bytes().to_vec(), b"GET".to_vec()]);
+    let bytes: Vec<u8> = sent.iter().flat_map(|command| encode(command)).collect();
+    let (commands, error) = whole(&bytes);
+    assert_eq!(commands, sent);
+    assert_eq!(error, None);
+    assert_eq!(commands[0][0].as_ptr(), commands[1][0].as_ptr());
 }
 
 #[test]
