@@ -1,9 +1,10 @@
 //! Serves one client connection.
 //!
 //! A single task owns the connection. It reads when there is room, starts the calls that are ready,
-//! and writes the replies. If a client does not read its replies, no calls start beyond the
-//! connection's limits, and further commands are only [read ahead](read_ahead). An idle connection
-//! holds no buffer.
+//! and writes the replies. All calls of one read are started together, so those for another store
+//! share a message, and all replies that are ready leave in one write. If a client does not read
+//! its replies, no calls start beyond the connection's limits, and further commands are only [read
+//! ahead](read_ahead). An idle connection holds no buffer.
 
 mod commands;
 mod read_ahead;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
-use futures::future::OptionFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_process::process::Stop;
 use tinykv_process::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
@@ -42,21 +43,24 @@ use read_ahead::{Input, ReadAhead};
 /// Size of the read buffer.
 const READ_BYTES: usize = 16 << 10;
 
+/// Maximum number of bytes reserved in advance for the replies of one write.
+const WRITE_BYTES_AT_FIRST: usize = 4 << 10;
+
+/// The calls of a connection that are in flight.
+type Calls<'a> = FuturesUnordered<BoxFuture<'a, (Number, Reply)>>;
+
 /// Serves a connection until either side closes it.
 pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop: Stop) {
     let mut connection = Connection::new(&server, &accepted.session);
     let stream = &mut accepted.stream;
     let mut patience = pin!(sleep(STRANGER_TIME_MAX));
     let mut verdict = None;
-    let mut calls = FuturesUnordered::new();
+    let mut calls = Calls::new();
+    let mut stopped = pin!(stop.requested());
     let mut stopping = false;
     loop {
         connection.catch_up();
-        while let Some((number, call)) = connection.begin() {
-            let server = Arc::clone(&server);
-            calls.push(async move { (number, server.perform(call).await) }.boxed());
-        }
-        connection.encode();
+        connection.advance(&mut calls);
         if connection.is_over() {
             break;
         }
@@ -80,7 +84,7 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
                 }
             }
             Some((number, reply)) = calls.next() => connection.pipeline.end(number, reply),
-            () = stop.requested(), if !stopping => {
+            () = &mut stopped, if !stopping => {
                 stopping = true;
                 connection.reading = false;
             }
@@ -165,6 +169,26 @@ impl<'a> Connection<'a> {
         }
     }
 
+    /// Starts calls, takes those that have finished and encodes their replies, until all remaining
+    /// calls have to wait.
+    fn advance(&mut self, calls: &mut Calls<'a>) {
+        let server = self.server;
+        loop {
+            self.encode();
+            while let Some((number, call)) = self.begin() {
+                calls.push(async move { (number, server.perform(call).await) }.boxed());
+            }
+            let running = self.pipeline.running();
+            // This registers no waker. The caller polls the calls again before it waits.
+            while let Some(Some((number, reply))) = calls.next().now_or_never() {
+                self.pipeline.end(number, reply);
+            }
+            if self.pipeline.running() == running {
+                return;
+            }
+        }
+    }
+
     /// Starts a ready call if the limits allow it. The call whose reply is due next may always
     /// start once nothing else is in flight.
     fn begin(&mut self) -> Option<(Number, Call)> {
@@ -186,6 +210,10 @@ impl<'a> Connection<'a> {
             };
             if let Reply::Error(text) = &answer.reply {
                 self.server.figures.on_error(text);
+            }
+            if self.out.capacity() == 0 {
+                let expected = answer.reply.size() + self.pipeline.bytes();
+                self.out.reserve(expected.min(WRITE_BYTES_AT_FIRST));
             }
             self.protocol = answer.speak.unwrap_or(self.protocol);
             answer.reply.encode(self.protocol, &mut self.out);
@@ -297,6 +325,9 @@ impl<'a> Connection<'a> {
         let queued = self.session.queue.as_ref().map_or(0, Queue::bytes);
         let unsplit = self.ahead.bytes() + self.splitter.held();
         let holds = unsplit + self.pipeline.bytes() + self.out.capacity() + queued;
+        if holds == self.counted {
+            return;
+        }
         self.server.recount(self.counted, holds);
         if self.counted >= CONNECTION_BYTES_MIN && holds < CONNECTION_BYTES_MIN {
             self.server.turn.lock().end(self.session.id);
