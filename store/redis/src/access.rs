@@ -73,6 +73,7 @@ pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             let steps = transaction.steps.iter();
             caller.check_keys(Write, Raw, steps.flat_map(|step| step.written_keys()))
         }
+        _ if let Some(keys) = call.point_reads() => caller.check_keys(Read, Raw, keys),
         call => match call.access() {
             Access::Read(keys) => caller.check_keys(Read, Raw, keys),
             Access::Write(keys) => caller.check_keys(Write, Raw, keys),

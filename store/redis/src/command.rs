@@ -254,6 +254,20 @@ impl Call {
         Call::Transact { transaction, form }
     }
 
+    /// Returns the keys of a call that only looks up values or expiries, and `None` for any other.
+    pub(super) fn point_reads(&self) -> Option<&[Bytes]> {
+        match self {
+            Call::Get(key)
+            | Call::Length(key)
+            | Call::Kind(key)
+            | Call::Part { key, .. }
+            | Call::About { key, .. }
+            | Call::TimeLeft { key, .. } => Some(std::slice::from_ref(key)),
+            Call::GetMany(keys) | Call::Exists(keys) => Some(keys),
+            _ => None,
+        }
+    }
+
     /// Returns the keys that the call accesses.
     pub(super) fn access(&self) -> Access {
         match self {

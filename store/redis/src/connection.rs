@@ -25,6 +25,7 @@ use tinykv_process::process::Stop;
 use tinykv_process::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
 use tinykv_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::RespServer;
@@ -46,6 +47,10 @@ const READ_BYTES: usize = 16 << 10;
 /// Maximum number of bytes reserved in advance for the replies of one write.
 const WRITE_BYTES_AT_FIRST: usize = 4 << 10;
 
+/// Number of reads answered at once that cost one unit of the task's budget. They never wait, so a
+/// long pipeline would otherwise keep other tasks from running.
+const READS_PER_BUDGET_UNIT: usize = 4;
+
 /// The calls of a connection that are in flight.
 type Calls<'a> = FuturesUnordered<BoxFuture<'a, (Number, Reply)>>;
 
@@ -61,6 +66,9 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
     loop {
         connection.catch_up();
         connection.advance(&mut calls);
+        for _ in 0..std::mem::take(&mut connection.reads_at_once) / READS_PER_BUDGET_UNIT {
+            consume_budget().await;
+        }
         if connection.is_over() {
             break;
         }
@@ -135,6 +143,8 @@ struct Connection<'a> {
     protocol: Protocol,
     /// Whether the connection still accepts commands.
     reading: bool,
+    /// Number of reads answered at once that are not yet charged to the task's budget.
+    reads_at_once: usize,
     /// The number of bytes charged to this connection in the server's total.
     counted: usize,
     /// The time at which the connection began waiting for other connections to free memory.
@@ -164,6 +174,7 @@ impl<'a> Connection<'a> {
             out: BytesMut::new(),
             protocol: Protocol::default(),
             reading: true,
+            reads_at_once: 0,
             counted: 0,
             waits_since: None,
         }
@@ -193,13 +204,18 @@ impl<'a> Connection<'a> {
     /// start once nothing else is in flight.
     fn begin(&mut self) -> Option<(Number, Call)> {
         let running = self.pipeline.running();
-        let holds = self.pipeline.bytes() + self.pipeline.expected_bytes() + self.out.len();
+        let holds = self.pending_bytes();
         if running == 0 && self.out.is_empty() {
             return self.pipeline.begin_first();
         }
         let within =
             running < CALLS_PER_CONNECTION_MAX && holds < CONNECTION_BYTES_MAX && self.has_room();
         if within { self.pipeline.begin() } else { None }
+    }
+
+    /// Returns the memory of the pending commands and their replies, including the expected ones.
+    fn pending_bytes(&self) -> usize {
+        self.pipeline.bytes() + self.pipeline.expected_bytes() + self.out.len()
     }
 
     /// Encodes the replies that are ready to be sent.

@@ -3,7 +3,8 @@
 //! Any store serves any key. A command becomes a call to `tinykv-client`, which finds the leaders,
 //! follows splits and moves, and reports the outcome accurately. Commands operate on raw keys
 //! without a keyspace, so `tinykv-ctl get` and TiKV's raw clients can read the values that
-//! `redis-cli` sets.
+//! `redis-cli` sets. A point read that this store can answer without waiting bypasses the client,
+//! through [`LocalReads`].
 //!
 //! # Modules, from the wire inward
 //!
@@ -13,6 +14,7 @@
 //! * `pipeline`: decides which commands of a connection run concurrently, and orders the replies.
 //!   No I/O.
 //! * `scripts`: recognizes the scripts that clients send.
+//! * `local`: answers point reads from this store's own regions while they are parsed.
 //! * `perform`, `look`, `scan`, `cursors`, `lcs`: execute calls through the client.
 //! * `transact`, `parts`: submit transactions to the leaders, atomically or region by region.
 //! * `reply`, `refusal`: replies and errors, in RESP2 or, after `HELLO 3`, RESP3.
@@ -56,6 +58,7 @@ mod scripts;
 
 mod cursors;
 mod lcs;
+mod local;
 mod look;
 mod parts;
 mod perform;
@@ -104,6 +107,7 @@ use scripts::Scripts;
 use turn::Turn;
 
 pub use clock::{Clock, Times};
+pub use local::{LocalReads, WouldWait};
 pub use transact::Multi;
 
 /// The TCP keepalive time for idle client connections.
@@ -114,6 +118,8 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 pub struct ServerParts {
     /// The client that routes calls to any region of the cluster.
     pub client: RawClient,
+    /// The shortcut for reads of the regions that this store leads.
+    pub local: Arc<dyn LocalReads>,
     /// Id of the store.
     pub store: u64,
     /// Id of the store's cluster.
@@ -178,6 +184,8 @@ impl Listener {
 #[derive(Debug)]
 pub struct RespServer {
     stores: Stores,
+    /// See [`ServerParts::local`].
+    local: Arc<dyn LocalReads>,
     /// The cache of scripts that clients have sent.
     scripts: Arc<Scripts>,
     clock: Clock,
@@ -217,6 +225,7 @@ impl RespServer {
         };
         RespServer {
             stores,
+            local: parts.local,
             scripts: Arc::default(),
             clock: parts.clock,
             env: parts.env,

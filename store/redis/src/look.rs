@@ -31,27 +31,15 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
             Ok(()) => Ok(Reply::Simple("OK")),
             Err(error) => Err(refused(error.error)),
         },
-        Call::Part { key, start, end } => Ok(match get(client, key).await? {
-            Reply::Bulk(value) => Reply::Bulk(part(&value, start, end)),
-            _ => Reply::text(""),
-        }),
-        Call::About { key, about } => {
-            let length = key.len();
-            match get(client, key).await? {
-                Reply::Bulk(value) => describe(length, &value, about),
-                _ => Ok(Reply::Null),
-            }
-        }
+        Call::Part { key, start, end } => Ok(substring(get(client, key).await?, start, end)),
+        Call::About { key, about } => Ok(property(&key, get(client, key.clone()).await?, about)),
         Call::CommonSubsequence {
             keys: [left, right],
             wanted,
         } => {
-            let value = |reply| match reply {
-                Reply::Bulk(value) => value,
-                _ => Bytes::new(),
-            };
-            let (left, right) = (get(client, left).await?, get(client, right).await?);
-            Ok(lcs::answer(&value(left), &value(right), wanted))
+            let left = get(client, left).await?.unwrap_or_default();
+            let right = get(client, right).await?.unwrap_or_default();
+            Ok(lcs::answer(&left, &right, wanted))
         }
         other => unreachable!("{other:?} is carried out elsewhere"),
     }
@@ -154,25 +142,31 @@ fn between(lowest: &[u8], highest: &[u8], random: u64) -> Bytes {
     Bytes::from([&lowest[..common], &point.to_be_bytes()].concat())
 }
 
-/// Returns the property `about` of a value as Redis would report it.
-fn describe(key_length: usize, value: &Bytes, about: About) -> Outcome {
+/// Returns the reply to `GETRANGE`.
+pub(super) fn substring(found: Option<Bytes>, start: i64, end: i64) -> Reply {
+    Reply::Bulk(found.map_or_else(Bytes::new, |value| part(&value, start, end)))
+}
+
+/// Returns the property `about` of a key's value as Redis would report it.
+pub(super) fn property(key: &[u8], found: Option<Bytes>, about: About) -> Reply {
     /// Maximum length of a string that Redis stores in the same allocation as its header.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    Ok(match about {
-        About::Encoding if number::parse(value).is_some() => Reply::text("int"),
+    let Some(value) = found else {
+        return Reply::Null;
+    };
+    match about {
+        About::Encoding if number::parse(&value).is_some() => Reply::text("int"),
         About::Encoding if value.len() <= EMBEDDED_BYTES_MAX => Reply::text("embstr"),
         About::Encoding => Reply::text("raw"),
         About::References => Reply::Integer(1),
         About::IdleTime => Reply::Integer(0),
-        About::Frequency => {
-            return Err(Reply::error(
-                "An LFU maxmemory policy is not selected, access frequency not tracked. Please \
-                 note that when switching between policies at runtime LRU and LFU data will take \
-                 some time to adjust.",
-            ));
-        }
-        About::Memory => Reply::count((key_length + value.len() + PAIR_COST_BYTES) as u64),
-    })
+        About::Frequency => Reply::error(
+            "An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+             note that when switching between policies at runtime LRU and LFU data will take \
+             some time to adjust.",
+        ),
+        About::Memory => Reply::count((key.len() + value.len() + PAIR_COST_BYTES) as u64),
+    }
 }
 
 #[cfg(test)]

@@ -16,11 +16,10 @@ use super::cursors::Cursors;
 use super::limits::ANSWER_BYTES_MAX;
 use super::look::Counted;
 use super::reply::Reply;
-use super::{look, refusal, transact};
-use crate::Multi;
+use super::{Multi, look, refusal, transact};
 
 /// Number of keys read per batch for one reply, so that an oversized reply is detected early.
-const KEYS_AT_ONCE: usize = 64;
+pub(super) const KEYS_AT_ONCE: usize = 64;
 
 /// Maximum number of concurrent existence checks for one command.
 const QUESTIONS_AT_ONCE: usize = 16;
@@ -49,10 +48,10 @@ pub(super) struct Stores {
 pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
     let client = &stores.client;
     let outcome = match call {
-        Call::Get(key) => get(client, key).await,
+        Call::Get(key) => get(client, key).await.map(value),
         Call::GetMany(keys) => get_many(client, keys).await,
-        Call::Length(key) => length(client, key).await,
-        Call::Kind(key) => kind(client, key).await,
+        Call::Length(key) => get(client, key).await.map(length),
+        Call::Kind(key) => expiry(client, key).await.map(kind),
         Call::Exists(keys) => exists(client, keys).await,
         Call::Set {
             key,
@@ -78,7 +77,7 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
         }
         Call::Expire { key, ttl } => expire(client, key, Some(ttl)).await,
         Call::Persist(key) => expire(client, key, None).await,
-        Call::TimeLeft { key, unit } => time_left(client, key, unit).await,
+        Call::TimeLeft { key, unit } => expiry(client, key).await.map(|it| time_left(it, unit)),
         Call::Transact { transaction, form } => transact::one(client, transaction, form).await,
         Call::Watch { keys, watched } => transact::watch(client, keys, &watched).await,
         Call::Execute { queue, watched } => {
@@ -89,9 +88,17 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
     outcome.unwrap_or_else(|error| error)
 }
 
-pub(super) async fn get(client: &RawClient, key: Bytes) -> Outcome {
-    let value = client.get(key).await.map_err(refused)?;
-    Ok(value.map_or(Reply::Null, Reply::Bulk))
+pub(super) async fn get(client: &RawClient, key: Bytes) -> Result<Option<Bytes>, Reply> {
+    client.get(key).await.map_err(refused)
+}
+
+async fn expiry(client: &RawClient, key: Bytes) -> Result<Expiry, Reply> {
+    client.expiry(key).await.map_err(refused)
+}
+
+/// Returns the reply to `GET`.
+pub(super) fn value(found: Option<Bytes>) -> Reply {
+    found.map_or(Reply::Null, Reply::Bulk)
 }
 
 async fn get_many(client: &RawClient, keys: Vec<Bytes>) -> Outcome {
@@ -114,18 +121,17 @@ async fn get_many(client: &RawClient, keys: Vec<Bytes>) -> Outcome {
     Ok(Reply::Array(values))
 }
 
-async fn length(client: &RawClient, key: Bytes) -> Outcome {
-    let value = client.get(key).await.map_err(refused)?;
-    Ok(Reply::count(value.map_or(0, |value| value.len() as u64)))
+/// Returns the reply to `STRLEN`.
+pub(super) fn length(found: Option<Bytes>) -> Reply {
+    Reply::count(found.map_or(0, |value| value.len() as u64))
 }
 
-async fn kind(client: &RawClient, key: Bytes) -> Outcome {
-    Ok(Reply::Simple(
-        match client.expiry(key).await.map_err(refused)? {
-            Expiry::NotFound => "none",
-            Expiry::Never | Expiry::In(_) => "string",
-        },
-    ))
+/// Returns the reply to `TYPE`.
+pub(super) fn kind(expiry: Expiry) -> Reply {
+    Reply::Simple(match expiry {
+        Expiry::NotFound => "none",
+        Expiry::Never | Expiry::In(_) => "string",
+    })
 }
 
 /// Counts the keys that exist. Reads their expiries, which show existence without transferring the
@@ -171,17 +177,18 @@ async fn expire(client: &RawClient, key: Bytes, ttl: Option<Duration>) -> Outcom
     ))
 }
 
-async fn time_left(client: &RawClient, key: Bytes, unit: Unit) -> Outcome {
-    let left = match client.expiry(key).await.map_err(refused)? {
-        Expiry::NotFound => return Ok(Reply::Integer(-2)),
-        Expiry::Never => return Ok(Reply::Integer(-1)),
+/// Returns the reply to `TTL` or `PTTL`.
+pub(super) fn time_left(expiry: Expiry, unit: Unit) -> Reply {
+    let left = match expiry {
+        Expiry::NotFound => return Reply::Integer(-2),
+        Expiry::Never => return Reply::Integer(-1),
         Expiry::In(left) => u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
     };
-    Ok(Reply::count(match unit {
+    Reply::count(match unit {
         Unit::Milliseconds => left,
         // Round to the nearest second, as Redis does.
         Unit::Seconds => left.saturating_add(500) / 1_000,
-    }))
+    })
 }
 
 pub(super) fn refused(error: Error) -> Reply {

@@ -116,6 +116,12 @@ impl Pipeline {
         self.reads * self.read_bytes
     }
 
+    /// Returns whether no unfinished command accesses any of `keys`. A new command on them may then
+    /// be executed before it is added.
+    pub(super) fn is_free(&self, keys: &[Bytes]) -> bool {
+        self.everything.is_empty() && !keys.iter().any(|key| self.keys.contains_key(key))
+    }
+
     /// Adds a command whose reply is already known.
     pub(super) fn push_answer(&mut self, reply: Reply, speak: Option<Protocol>) {
         let size = reply.size();

@@ -5,6 +5,7 @@ pub(crate) mod bootstrap;
 pub mod config;
 mod hooks;
 mod join;
+mod local_reads;
 pub(crate) mod local_routes;
 mod routes;
 pub mod services;
@@ -59,6 +60,7 @@ use crate::serve::Calls;
 use crate::serve::call::Service;
 use config::{Settings, Switch};
 use hooks::StoreHooks;
+use local_reads::LeaseReads;
 use local_routes::OwnRegions;
 use services::Services;
 
@@ -253,7 +255,7 @@ impl Store {
             let client = own_client(&settings, listening_on, own, stores);
             let process = (&env, &shares, &memory);
             let parts = resp_parts(
-                (client, Arc::clone(&context.clock)),
+                (client, &services, Arc::clone(&context.clock)),
                 &settings,
                 &identity,
                 process,
@@ -422,7 +424,7 @@ fn own_client(
 
 /// Assembles the dependencies of the Redis server.
 fn resp_parts(
-    (client, clock): (RawClient, Arc<PlacementClock>),
+    (client, services, clock): (RawClient, &Services, Arc<PlacementClock>),
     settings: &Settings,
     identity: &Identity,
     (env, shares, memory): (&Arc<dyn Env>, &memory::Shares, &Memory),
@@ -434,6 +436,7 @@ fn resp_parts(
     };
     ServerParts {
         client,
+        local: Arc::new(LeaseReads::new(services)),
         clock: tinykv_redis::Clock::new(times),
         store: identity.member_id,
         cluster: identity.cluster_id,

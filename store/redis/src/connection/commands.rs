@@ -6,10 +6,11 @@ use futures::future::BoxFuture;
 use tinykv_process::security::{Denial, STRANGER_BYTES_MAX, Session};
 
 use super::Connection;
-use crate::access;
 use crate::command::{self, Action, Call};
+use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
 use crate::reply::Reply;
 use crate::splitter::ARGUMENT_COST_BYTES;
+use crate::{access, local};
 
 /// The commands allowed before authentication.
 const FOR_STRANGERS: [&str; 2] = ["quit", "reset"];
@@ -113,6 +114,10 @@ impl Connection<'_> {
             Action::Quit(reply) => self.give_up(reply),
             Action::Drop => self.reading = false,
             Action::Call(call) => match access::check(&call, &self.caller) {
+                Ok(()) if let Some(reply) = self.read_at_once(&call) => {
+                    self.reads_at_once += 1;
+                    self.pipeline.push_answer(reply, None);
+                }
                 Ok(()) => {
                     let size = words.iter().map(|word| word.len() + ARGUMENT_COST_BYTES);
                     self.pipeline.push_call(call, size.sum());
@@ -120,6 +125,20 @@ impl Connection<'_> {
                 Err(denial) => self.refuse(name, denial),
             },
         }
+    }
+
+    /// Returns the reply to a point read that needs no call. The read must not overtake a command
+    /// on one of its keys, and there must be room for another reply.
+    fn read_at_once(&self, call: &Call) -> Option<Reply> {
+        let keys = call.point_reads()?;
+        let bytes_max = match self.server.has_room() {
+            true => CONNECTION_BYTES_MAX,
+            false => CONNECTION_BYTES_MIN,
+        };
+        if self.pending_bytes() >= bytes_max || !self.pipeline.is_free(keys) {
+            return None;
+        }
+        local::answer(self.server.local.as_ref(), call).ok()
     }
 
     fn become_caller(&mut self, caller: Session) {

@@ -113,6 +113,25 @@ fn a_call_over_all_keys_runs_alone() {
 }
 
 #[test]
+fn a_key_is_free_once_the_commands_on_it_have_ended() {
+    let is_free = |pipeline: &Pipeline| ["a", "b", "c"].map(|key| pipeline.is_free(&[key.into()]));
+    let mut pipeline = pipeline(vec![set("a"), get("b"), set("a")]);
+    assert_eq!(begin_all(&mut pipeline), [0, 1]);
+    assert_eq!(is_free(&pipeline), [false, false, true]);
+    assert!(!pipeline.is_free(&["c".into(), "a".into()]));
+    end(&mut pipeline, 1);
+    end(&mut pipeline, 0);
+    assert_eq!(is_free(&pipeline), [false, true, true]);
+    assert_eq!(begin_all(&mut pipeline), [2]);
+    pipeline.push_call(scan(), 100);
+    end(&mut pipeline, 2);
+    assert_eq!(is_free(&pipeline), [false; 3]);
+    assert_eq!(begin_all(&mut pipeline), [3]);
+    end(&mut pipeline, 3);
+    assert_eq!(is_free(&pipeline), [true; 3]);
+}
+
+#[test]
 fn known_answers_wait_for_their_turn() {
     let mut pipeline = pipeline(vec![set("a")]);
     pipeline.push_answer(Reply::Simple("PONG"), Some(Protocol::Resp3));

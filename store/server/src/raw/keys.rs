@@ -9,17 +9,21 @@ use tinykv_command::{Operation, Reply, Swap};
 use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::raw::ranges::{Checksum, Each, Range};
-use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Values};
+use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Unanswered, Values, View};
 use tinykv_machine::space::Space;
+use tinykv_node::regions::traffic::Traffic;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::Region;
 
 use super::RawService;
 use crate::serve::blocked::Waiter;
-use crate::serve::call::Destination;
+use crate::serve::call::{Call, Destination};
 use crate::serve::read::First;
 use crate::serve::routing::RegionError;
 use crate::serve::{Failed, load};
+
+/// A key's value and the time at which it was read, or `None` if the key does not exist.
+pub(crate) type TimedValue = Option<(StoredValue, PlacementTime)>;
 
 /// The parameters of a client's scan request.
 #[derive(Clone, Debug)]
@@ -37,11 +41,7 @@ pub(crate) struct Scanning {
 }
 
 impl RawService {
-    pub(crate) async fn get(
-        &self,
-        to: &Destination,
-        key: Bytes,
-    ) -> Result<Option<(StoredValue, PlacementTime)>, Failed> {
+    pub(crate) async fn get(&self, to: &Destination, key: Bytes) -> Result<TimedValue, Failed> {
         let space = to.space;
         space.check_key(&key)?;
         let (inside, asked) = (key.clone(), key.clone());
@@ -50,13 +50,23 @@ impl RawService {
             to.deadline,
             First::Memory,
             move |region| inside_region(space, region, [&inside]),
-            move |view| Ok(view.get(space, &key)?.map(|value| (value, view.now))),
-            |found, traffic| {
-                let value = found.as_ref().map(|(value, _)| &value.payload);
-                load::on_get(traffic, space, &asked, value);
-            },
+            move |view| timed_value(view, space, &key),
+            |found, traffic| count_get(traffic, space, &asked, found),
         )
         .await
+    }
+
+    /// Like [`RawService::get`] for a plain key, but returns `None` instead of waiting or failing.
+    /// The read is recorded as a call of type `C`.
+    pub(crate) fn get_at_once<C: Call>(&self, key: &Bytes) -> Option<TimedValue> {
+        let space = Space::Plain;
+        space.check_key(key).ok()?;
+        self.read_at_once::<C, _>(
+            key,
+            |region| inside_region(space, region, [key]),
+            |view| timed_value(view, space, key),
+            |found, traffic| count_get(traffic, space, key, found),
+        )
     }
 
     pub(crate) async fn batch_get(
@@ -79,6 +89,19 @@ impl RawService {
             |found, traffic| load::on_batch_get(traffic, space, &asked, found),
         )
         .await
+    }
+
+    /// Like [`RawService::batch_get`] for plain keys, but returns `None` instead of waiting or
+    /// failing, and if the keys are not all in one region.
+    pub(crate) fn batch_get_at_once(&self, keys: &[Bytes]) -> Option<Vec<(Bytes, Bytes)>> {
+        let space = Space::Plain;
+        keys.iter().try_for_each(|key| space.check_key(key)).ok()?;
+        self.read_at_once::<pb::RawBatchGetRequest, _>(
+            keys.first()?,
+            |region| inside_region(space, region, keys),
+            |view| view.batch_get(space, keys),
+            |found, traffic| load::on_batch_get(traffic, space, keys, found),
+        )
     }
 
     pub(crate) async fn scan(
@@ -216,6 +239,15 @@ impl RawService {
             },
         }
     }
+}
+
+fn timed_value(view: &View<'_>, space: Space, key: &[u8]) -> Result<TimedValue, Unanswered> {
+    Ok(view.get(space, key)?.map(|value| (value, view.now)))
+}
+
+fn count_get(traffic: &Traffic, space: Space, key: &Bytes, found: &TimedValue) {
+    let value = found.as_ref().map(|(value, _)| &value.payload);
+    load::on_get(traffic, space, key, value);
 }
 
 /// Returns a value's remaining time to live when it was read, in milliseconds (at least 1), or

@@ -8,9 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_command::Shorthand;
 use tinykv_command::steps::Change;
-use tinykv_command::{Operation, Percolator};
+use tinykv_command::{Operation, Percolator, Shorthand};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
 use tinykv_process::memory::{Memory, Room, Shares};
@@ -72,6 +71,11 @@ impl Admission {
     /// Waits up to `patience` for enough memory to serve a read.
     pub async fn admit_read(&self, patience: Duration) -> Result<Room, RegionError> {
         self.room(None, patience).await
+    }
+
+    /// Returns whether a read would be admitted without waiting and without a reservation.
+    pub(crate) fn admits_all_reads(&self) -> bool {
+        !self.memory.is_short()
     }
 
     async fn room(&self, bytes: Option<usize>, patience: Duration) -> Result<Room, RegionError> {

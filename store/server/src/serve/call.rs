@@ -103,22 +103,7 @@ async fn respond<C: Call>(
         .context()
         .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
     let platform = &calls.shared.platform;
-    let mut served = calls
-        .shared
-        .activity
-        .get()
-        .filter(|_| C::IS_TIMED)
-        .map(|activity| Served {
-            activity,
-            env: platform.env(),
-            session: calls.session.as_ref(),
-            name: C::NAME,
-            is_read: C::IS_READ,
-            id,
-            region,
-            begun: platform.now(),
-            failure: Some("the client has hung up"),
-        });
+    let mut served = served::<C>(calls, id, region, platform.now());
     let outcome = call.execute(service, deadline).await;
     if let Some(served) = &mut served {
         served.failure = outcome.as_ref().err().map(Failed::summary);
@@ -133,6 +118,28 @@ async fn respond<C: Call>(
             );
         }
         failed.into_fields(key_view).map(C::Response::from)
+    })
+}
+
+/// Returns the guard that records a call of type `C` when it is dropped, if such calls are
+/// recorded. The call counts as abandoned until its outcome is set.
+pub(super) fn served<C: Call>(
+    calls: &Calls,
+    id: u64,
+    region: GroupId,
+    begun: Duration,
+) -> Option<Served<'_>> {
+    let activity = calls.shared.activity.get().filter(|_| C::IS_TIMED)?;
+    Some(Served {
+        activity,
+        env: calls.shared.platform.env(),
+        session: calls.session.as_ref(),
+        name: C::NAME,
+        is_read: C::IS_READ,
+        id,
+        region,
+        begun,
+        failure: Some("the client has hung up"),
     })
 }
 

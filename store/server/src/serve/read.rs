@@ -1,6 +1,8 @@
 //! The read path: reads are served locally under the leader's lease, or otherwise after a confirmed
 //! read index.
 
+mod at_once;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +49,20 @@ struct Granted {
     locked: Serial,
 }
 
+impl Granted {
+    /// Returns the view of the snapshot at time `now`. `cleared` is the serial up to which the
+    /// region had no raw locks, as published before the snapshot was taken.
+    fn view(&self, cleared: Serial, now: PlacementTime, depth: Depth) -> View<'_> {
+        View {
+            snapshot: &self.snapshot,
+            region: &self.region,
+            now,
+            depth,
+            may_have_locks: cleared < self.locked && !planted(Mutant::RawLockOverlooked),
+        }
+    }
+}
+
 impl Calls {
     /// Reads a region as its leader. `inside` checks that the keys are in the region, `work`
     /// performs the read, and `count` records the result in the region's traffic.
@@ -85,17 +101,8 @@ impl Calls {
             let cleared = published(&entry).cleared;
             let granted = self.grant(&entry, target, deadline, &inside).await?;
             let now = self.time();
-            let may_have_locks = cleared < granted.locked && !planted(Mutant::RawLockOverlooked);
             let work = work.clone();
-            let look = move |depth| {
-                work(&View {
-                    snapshot: &granted.snapshot,
-                    region: &granted.region,
-                    now,
-                    depth,
-                    may_have_locks,
-                })
-            };
+            let look = move |depth| work(&granted.view(cleared, now, depth));
             let answer = self.look(first, look).await;
             // Release the memory first, because advancing the time is a write that needs its own.
             drop(room);
@@ -134,12 +141,8 @@ impl Calls {
         deadline: Duration,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
     ) -> Result<Granted, Failed> {
-        if let Some((snapshot, region)) = self.grant_in_lease(entry, target, inside) {
-            return Ok(Granted {
-                snapshot,
-                region,
-                locked: published(entry).locked,
-            });
+        if let Some(granted) = self.grant_in_lease(entry, target, inside) {
+            return Ok(granted);
         }
         let outcome = self
             .shared
@@ -191,7 +194,7 @@ impl Calls {
         entry: &RegionEntry,
         target: &Target,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-    ) -> Option<(Snapshot, Arc<Region>)> {
+    ) -> Option<Granted> {
         let region = RefCell::new(None);
         let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
@@ -208,7 +211,11 @@ impl Calls {
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
         let snapshot = snapshot.ok()?;
-        Some((snapshot, region))
+        Some(Granted {
+            snapshot,
+            region,
+            locked: published(entry).locked,
+        })
     }
 
     async fn look<T: Send + 'static>(

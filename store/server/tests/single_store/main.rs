@@ -8,6 +8,7 @@ mod load;
 mod metrics;
 mod placement;
 mod ranges;
+mod redis;
 mod splits;
 mod transactions;
 mod updates;

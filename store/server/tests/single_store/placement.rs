@@ -30,6 +30,8 @@ pub(crate) struct Known {
     /// Regions that reported a leader, by id.
     pub(crate) led: std::collections::BTreeMap<u64, pdpb::RegionHeartbeatRequest>,
     pub(crate) starts: Vec<u64>,
+    /// Look-ups of regions, none of which is answered.
+    pub(crate) lookups: u64,
     /// Heartbeats of the store.
     pub(crate) heartbeats: u64,
     /// Regions whose replica is damaged, by the last of them.
@@ -265,6 +267,25 @@ impl Pd for Placement {
             }
         });
         Ok(Response::new(pdpb::PutStoreResponse { header: header() }))
+    }
+
+    async fn get_region(
+        &self,
+        _request: Request<pdpb::GetRegionRequest>,
+    ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
+        self.0.known.send_modify(|known| known.lookups += 1);
+        Err(Status::unavailable("the store knows its regions"))
+    }
+
+    async fn get_store(
+        &self,
+        _request: Request<pdpb::GetStoreRequest>,
+    ) -> Result<Response<pdpb::GetStoreResponse>, Status> {
+        Ok(Response::new(pdpb::GetStoreResponse {
+            header: header(),
+            store: self.0.known.borrow().store.clone(),
+            ..pdpb::GetStoreResponse::default()
+        }))
     }
 
     async fn get_all_stores(

@@ -1,0 +1,53 @@
+//! Reads that finish on the calling thread, for callers inside the process.
+//!
+//! Such a read is the first attempt of [`Calls::read`] without any of its waits. If it would have
+//! to wait or fail, it records nothing, and the caller makes the ordinary call instead.
+
+use std::sync::Arc;
+
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_node::regions::traffic::Traffic;
+use tinykv_replica::Region;
+
+use crate::context::background::published;
+use crate::serve::Calls;
+use crate::serve::call::{Call, served};
+use crate::serve::metrics::Kind;
+use crate::serve::routing::RegionError;
+
+impl Calls {
+    /// Reads the region that contains a routing key, and records the read as a call of type `C`.
+    /// The closures are those of [`Calls::read`].
+    ///
+    /// Returns `None` if this store has no lease on the region, if memory is short, or if `work`
+    /// does not succeed from memory.
+    ///
+    /// # Panics
+    /// Panics if this handle acts for a client, because no grants are checked.
+    pub(crate) fn read_at_once<C: Call, T>(
+        &self,
+        routing_key: &[u8],
+        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        work: impl FnOnce(&View<'_>) -> Result<T, Unanswered>,
+        count: impl FnOnce(&T, &Traffic),
+    ) -> Option<T> {
+        assert!(self.session.is_none(), "a read at once checks no grants");
+        if !self.shared.admission.admits_all_reads() {
+            return None;
+        }
+        let entry = self.shared.platform.directory().find(routing_key)?;
+        let target = self.target_if_led(&entry)?;
+        let begun = self.shared.platform.now();
+        // Read this before taking the snapshot, which may contain a lock that is cleared a moment
+        // later.
+        let cleared = published(&entry).cleared;
+        let granted = self.grant_in_lease(&entry, &target, &inside)?;
+        let answer = work(&granted.view(cleared, self.time(), Depth::Memory)).ok()?;
+        count(&answer, entry.traffic());
+        self.count(Kind::Read, &Ok(()));
+        if let Some(mut served) = served::<C>(self, 0, target.region, begun) {
+            served.failure = None;
+        }
+        Some(answer)
+    }
+}
