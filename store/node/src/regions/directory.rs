@@ -4,22 +4,22 @@
 //! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
 use parking_lot::Mutex;
-use tinykv_raft::SupportEpoch;
-use tinykv_raft::{GroupId, PeerId, Term};
-use tinykv_replica::{LeaseCell as Granted, Region, RegionChange, RegionState};
-use tinykv_replica::{StoreId, SupportRenewal, Supporters};
+use tinykv_raft::{GroupId, PeerId, SupportEpoch, Term};
+use tinykv_replica::{
+    LeaseCell as Granted, Region, RegionChange, RegionState, StoreId, SupportRenewal, Supporters,
+};
 use tokio::sync::watch;
 
-use super::lease::{Lease, LeaseCell};
+use super::lease::{Expiry, Lease, LeaseCell, Support};
 use super::timeline::Timeline;
 use super::traffic::Traffic;
-use crate::regions::lease::{Expiry, Support};
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +112,16 @@ impl Directory {
         let mut below = self.by_start.range(..=upto).rev();
         let found = below.find(|it| it.value().has_region(|region| region.contains(key)))?;
         Some(Arc::clone(found.value()))
+    }
+
+    /// Like [`Directory::find`], but examines only the region with the nearest start, so it is also
+    /// fast for keys of other nodes. It can miss a region while a replaced one still overlaps it.
+    pub fn find_nearest(&self, key: &Bytes) -> Option<Arc<RegionEntry>> {
+        let upto = (key.clone(), GroupId(u64::MAX));
+        let nearest = self.by_start.upper_bound(Bound::Included(&upto))?;
+        let entry = nearest.value();
+        let contains = entry.has_region(|region| region.contains(key));
+        contains.then(|| Arc::clone(entry))
     }
 
     /// Returns all groups, ordered by id.

@@ -54,6 +54,18 @@ fn keys_find_the_region_that_holds_them() {
 }
 
 #[test]
+fn the_nearest_region_is_found_only_if_it_holds_the_key() {
+    let directory = Directory::default();
+    directory.apply(&region(1, 10, "b", "k"));
+    directory.apply(&region(2, 20, "m", ""));
+    let nearest = |key: &'static str| directory.find_nearest(&key.into()).map(|it| it.group().0);
+    assert_eq!(
+        ["a", "b", "j", "k", "m", "z"].map(nearest),
+        [None, Some(1), Some(1), None, Some(2), Some(2)]
+    );
+}
+
+#[test]
 fn leadership_and_region_are_known_in_either_order() {
     let directory = Directory::default();
     directory.apply(&leader(1, 10));

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tinykv_machine::raw::read::{Depth, Unanswered, View};
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::Region;
@@ -26,7 +27,7 @@ impl Calls {
     /// Panics if this handle acts for a client, because no grants are checked.
     pub(crate) fn read_at_once<C: Call, T>(
         &self,
-        routing_key: &[u8],
+        routing_key: &Bytes,
         inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
         work: impl FnOnce(&View<'_>) -> Result<T, Unanswered>,
         count: impl FnOnce(&T, &Traffic),
@@ -35,7 +36,7 @@ impl Calls {
         if !self.shared.admission.admits_all_reads() {
             return None;
         }
-        let entry = self.shared.platform.directory().find(routing_key)?;
+        let entry = self.shared.platform.directory().find_nearest(routing_key)?;
         let target = self.target_if_led(&entry)?;
         let begun = self.shared.platform.now();
         // Read this before taking the snapshot, which may contain a lock that is cleared a moment
