@@ -53,9 +53,8 @@ use crate::context::intervals::Intervals;
 use crate::context::placement::{Placement, Stores, call_failure};
 use crate::context::platform::NodePlatform;
 use crate::raw::expiry::{self, Expiry};
-use crate::regions::RegionsContext;
 use crate::regions::consistency::{self, Checker};
-use crate::regions::load_split;
+use crate::regions::{RegionsContext, load_split};
 use crate::serve::Calls;
 use crate::serve::call::Service;
 use config::{Settings, Switch};
@@ -194,7 +193,6 @@ impl Store {
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
-
         let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
         let stores = Arc::new(stores);
         let cluster = Arc::new(ClusterState::new(dir.record()));
@@ -212,10 +210,8 @@ impl Store {
         })?;
         let reporters = Tasks::new(Handle::current(), fatal.clone());
         let servers = Tasks::new(Handle::current(), fatal.clone());
-        let leaders = Arc::new(LeaderCalls::new(
-            &members(&settings),
-            placement.credentials(),
-        ));
+        let leaders = LeaderCalls::new(&members(&settings), placement.credentials());
+        let leaders = Arc::new(leaders);
         let platform = |tasks: &Tasks| NodePlatform {
             node: node.handle(),
             env: Arc::clone(&env),
@@ -265,11 +261,8 @@ impl Store {
         let (parts, health) = (fatal.clone(), health(cluster, node.handle()));
         let health = move || Health::of_parts(&parts).unwrap_or_else(&health);
         let pages = pages::router(health, Arc::new(registry));
-        let direct = node.peer_service().direct_handler();
-        let grpc = listeners
-            .grpc
-            .watching(&shares, &memory)
-            .with_direct(direct);
+        let grpc = listeners.grpc.watching(&shares, &memory);
+        let grpc = grpc.with_direct(node.peer_service().direct_handler());
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
             let server = server::serve(grpc, routes, pages, until.requested());
@@ -377,11 +370,13 @@ fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOption
 }
 
 fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
+    let defaults = NodeOptions::default();
     limit_node(
         shares,
         NodeOptions {
+            shards: settings.shards.map_or(defaults.shards, usize::from),
             lease_reads: settings.lease_reads == Switch::On,
-            ..NodeOptions::default()
+            ..defaults
         },
     )
 }

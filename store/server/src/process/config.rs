@@ -98,6 +98,11 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
     pub lease_reads: Switch,
 
+    /// Number of threads that run the Raft groups of regions, from 1 to 256 [default: half of the
+    /// processors, at least 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub shards: Option<u16>,
+
     /// Log a call as slow if it takes at least this many milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub slow_log_ms: u64,
@@ -338,6 +343,8 @@ mod tests {
             ("--advertise-addr=host", "expected HOST:PORT"),
             ("--hibernate-after-s=soon", "--hibernate-after-s"),
             ("--lease-reads=maybe", "--lease-reads"),
+            ("--shards=0", "--shards"),
+            ("--shards=257", "1..=256"),
             ("--labels=zone", "expected KEY=VALUE"),
             ("--labels=zone=a,zone=b", "--labels names `zone` twice"),
             (
