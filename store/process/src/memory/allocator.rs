@@ -1,11 +1,34 @@
-//! The allocator of every process: mimalloc, which is fast with many threads.
+//! The allocator of every process: mimalloc, which is fast with many threads, and a count of its
+//! allocations.
 
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::ffi::c_long;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use libmimalloc_sys::{mi_option_set, mi_option_t};
+use mimalloc::MiMalloc;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+/// Number of allocations that a thread counts on its own before it adds them to [`ALLOCATIONS`].
+/// Threads thus rarely write to shared memory.
+const ALLOCATIONS_PER_UPDATE: u64 = 256;
+
+/// The allocations and reallocations of all threads, without their pending ones.
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    /// This thread's allocations since its last update. It has a constant initial value and no
+    /// destructor, so an access never allocates, and works while the thread exits.
+    static PENDING: Cell<u64> = const { Cell::new(0) };
+}
 
 /// The option for how long freed memory is kept, in milliseconds: `mi_option_purge_delay` in
 /// `mimalloc.h`.
@@ -15,6 +38,48 @@ const PURGE_DELAY: mi_option_t = 15;
 /// under load, and must fit alongside the memory in use.
 const BYTES_PER_MILLISECOND: u64 = 12 << 20;
 
+/// Forwards to mimalloc, and counts the calls that allocate.
+struct CountingAllocator;
+
+// SAFETY: each method passes its arguments to mimalloc unchanged and returns its result. Counting
+// neither allocates nor panics.
+unsafe impl GlobalAlloc for CountingAllocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        PENDING.with(count);
+        // SAFETY: the caller upholds the same contract.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        PENDING.with(count);
+        // SAFETY: the caller upholds the same contract.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        PENDING.with(count);
+        // SAFETY: the caller upholds the same contract, and `block` came from mimalloc.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller upholds the same contract, and `block` came from mimalloc.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
+
+/// Exports the number of allocations at each scrape.
+#[derive(Debug)]
+pub(super) struct AllocationCollector;
+
+impl Collector for AllocationCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let (name, help) = ("tinykv_allocations", "Heap allocations and reallocations");
+        let family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        ConstCounter::new(ALLOCATIONS.load(Ordering::Relaxed)).encode(family)
+    }
+}
+
 /// Sets the purge delay so that freed memory returns to the system soon enough for `budget`.
 pub(super) fn fit_to(budget: u64) {
     let delay = (budget / BYTES_PER_MILLISECOND).min(1000);
@@ -23,11 +88,48 @@ pub(super) fn fit_to(budget: u64) {
     unsafe { mi_option_set(PURGE_DELAY, delay) };
 }
 
+/// Counts one allocation of the current thread.
+fn count(pending: &Cell<u64>) {
+    let count = (pending.get() + 1) % ALLOCATIONS_PER_UPDATE;
+    pending.set(count);
+    if count == 0 {
+        ALLOCATIONS.fetch_add(ALLOCATIONS_PER_UPDATE, Ordering::Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::hint::black_box;
+
     use libmimalloc_sys::mi_option_get;
+    use prometheus_client::encoding::text::encode;
+    use prometheus_client::registry::Registry;
 
     use super::*;
+
+    #[test]
+    fn each_way_to_allocate_counts_once() {
+        let before = PENDING.get();
+        let mut grown = black_box(Vec::<u8>::with_capacity(1));
+        grown.reserve(1 << 10);
+        drop(black_box((grown, vec![0_u8; 64])));
+        assert_eq!(PENDING.get(), (before + 3) % ALLOCATIONS_PER_UPDATE);
+    }
+
+    #[test]
+    fn allocations_reach_the_metric() {
+        let before = ALLOCATIONS.load(Ordering::Relaxed);
+        for number in 0..4 * ALLOCATIONS_PER_UPDATE {
+            black_box(Box::new(number));
+        }
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register_collector(Box::new(AllocationCollector));
+        encode(&mut text, &registry).expect("text");
+        let mut lines = text.lines();
+        let total = lines.find_map(|line| line.strip_prefix("tinykv_allocations_total "));
+        let total: u64 = total.expect("a sample").parse().expect("a number");
+        assert!(total >= before + 4 * ALLOCATIONS_PER_UPDATE, "{total}");
+    }
 
     #[test]
     fn the_option_is_the_one_that_is_meant() {

@@ -83,7 +83,7 @@ impl Memory {
         });
     }
 
-    /// Registers the metrics for the budget and for delayed requests.
+    /// Registers the metrics for the budget, for delayed requests and for allocations.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "tinykv_memory_budget_bytes",
@@ -95,6 +95,7 @@ impl Memory {
             "Requests that waited because the process was near its budget",
             self.waits.clone(),
         );
+        registry.register_collector(Box::new(allocator::AllocationCollector));
     }
 
     /// Returns the process's resident size at the last sample, in bytes.
