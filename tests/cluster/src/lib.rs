@@ -7,14 +7,17 @@
 //! network namespace, disk or clock.
 
 pub mod abandon;
+pub mod bench;
 pub mod chaos;
 mod console;
+pub mod cost;
 pub mod draw;
 mod ending;
 pub mod exact;
 mod group;
 pub mod health;
 pub mod http;
+pub mod layout;
 pub mod load;
 pub mod operator;
 pub mod packages;

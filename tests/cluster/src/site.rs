@@ -62,7 +62,10 @@ impl Output {
 impl Site {
     /// Configures `command` to run in this environment. The process is killed if the thread that
     /// spawns it exits.
-    pub(crate) fn prepare(&self, command: &mut Command) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// The file of the namespace or of the control group cannot be opened.
+    pub fn prepare(&self, command: &mut Command) -> io::Result<()> {
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let namespace = self.namespace.as_ref().map(File::open).transpose()?;
         let offsets = self.clock_ahead.map(offsets);

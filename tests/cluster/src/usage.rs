@@ -48,7 +48,7 @@ fn cpu(stat: &str) -> Option<Duration> {
     ))
 }
 
-fn bytes(status: &str, name: &str) -> Option<u64> {
+pub(crate) fn bytes(status: &str, name: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes << 10)

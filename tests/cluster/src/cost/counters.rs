@@ -1,0 +1,68 @@
+//! The counters on the `/metrics` pages of several processes.
+
+use tokio::time::Instant;
+
+use crate::http;
+
+/// The metrics of several processes, each with the time at which it was fetched.
+#[derive(Debug)]
+pub struct Counters(Vec<(Instant, String)>);
+
+impl Counters {
+    /// Fetches the metrics of the processes at `addresses`.
+    ///
+    /// # Errors
+    /// A process does not respond.
+    pub async fn fetch(addresses: &[String]) -> Result<Counters, String> {
+        let mut pages = Vec::new();
+        for address in addresses {
+            let page = http::get(address, "/metrics").await?;
+            pages.push((Instant::now(), page));
+        }
+        Ok(Counters(pages))
+    }
+
+    /// Returns a counter's growth per second since `before`, summed over processes and labels, or
+    /// `None` if a process does not export it.
+    pub fn rate_since(&self, before: &Counters, name: &str) -> Option<f64> {
+        let pages = self.0.iter().zip(&before.0);
+        let rates = pages.map(|((now, page), (then, old_page))| {
+            let growth = sum(page, name)? - sum(old_page, name)?;
+            Some(growth / (*now - *then).as_secs_f64())
+        });
+        rates.sum()
+    }
+}
+
+/// Sums the samples that have exactly this name, with any labels.
+fn sum(page: &str, name: &str) -> Option<f64> {
+    let samples = page.lines().filter_map(|line| line.strip_prefix(name));
+    let samples = samples.filter(|rest| rest.starts_with([' ', '{']));
+    let values = samples.filter_map(|rest| rest.rsplit_once(' ')?.1.parse::<f64>().ok());
+    values.reduce(|sum, value| sum + value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Counters, Instant, sum};
+
+    #[test]
+    fn samples_are_found_by_their_whole_name() {
+        let page = "# HELP a b\na{x=\"1 2\"} 3\na{x=\"2\"} 2.5\nab 1\n";
+        assert_eq!(sum(page, "a"), Some(5.5));
+        assert_eq!(sum(page, "ab"), Some(1.0));
+        assert_eq!(sum(page, "b"), None);
+    }
+
+    #[test]
+    fn a_rate_needs_the_counter_of_every_process() {
+        let start = Instant::now();
+        let page = |second, text: &str| (start + Duration::from_secs(second), text.to_owned());
+        let before = Counters(vec![page(0, "a 10\nb 1"), page(1, "a 0")]);
+        let after = Counters(vec![page(2, "a 30\nb 2"), page(5, "a 4")]);
+        assert_eq!(after.rate_since(&before, "a"), Some(11.0));
+        assert_eq!(after.rate_since(&before, "b"), None);
+    }
+}
