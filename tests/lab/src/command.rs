@@ -3,6 +3,7 @@
 mod backups;
 #[cfg(feature = "mutants")]
 mod bank;
+mod budget;
 mod chaos;
 mod check;
 #[cfg(feature = "compare")]
@@ -47,6 +48,7 @@ pub(crate) enum Command {
     Redis(redis::Args),
     Regions(regions::Args),
     Scaling(scaling::Args),
+    Budget(budget::Args),
     Tls(tls::Args),
     Backups(backups::Args),
     Instructions(instructions::Args),
@@ -73,6 +75,7 @@ impl Command {
             Command::Redis(args) => redis::main(args),
             Command::Regions(args) => regions::main(args),
             Command::Scaling(args) => scaling::main(args),
+            Command::Budget(args) => budget::main(args),
             Command::Tls(args) => tls::main(args),
             Command::Backups(args) => backups::main(args),
             Command::Instructions(args) => instructions::main(args),

@@ -5,6 +5,8 @@
 
 #[cfg(feature = "mutants")]
 mod bank;
+mod budget;
+mod child;
 mod command;
 #[cfg(feature = "compare")]
 mod compare;

@@ -23,6 +23,17 @@ pub(crate) fn ctl() -> Result<PathBuf, String> {
     }
 }
 
+/// Returns `given` as an absolute path, or by default the `tinykv-ctl` next to this program.
+///
+/// # Errors
+/// The file does not exist.
+pub(crate) fn ctl_or(given: Option<&Path>) -> Result<PathBuf, String> {
+    given.map_or_else(ctl, |path| {
+        let absolute = path.canonicalize();
+        absolute.map_err(|error| format!("{}: {error}", path.display()))
+    })
+}
+
 /// Runs a subcommand's future to completion, prints any error, and returns the exit code.
 pub(crate) fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -1,0 +1,295 @@
+//! The budget of a call: the work that it causes in all stores together.
+//!
+//! Counts depend far less on the machine and its other load than rates do, so they show a change
+//! that a rate would hide. Most rows share one cluster, whose regions are split further between
+//! them.
+
+mod idle;
+mod load;
+mod meter;
+mod report;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use tinykv_cluster::health::wait_until_healthy;
+use tinykv_cluster::layout::{Layout, NO_LOAD_SPLITS};
+use tinykv_cluster::{Cluster, Node, bench, scenario};
+
+use load::Load;
+use meter::{Cost, is_shard};
+use report::Report;
+
+pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// Number of keys that a load uses. They fit in the memtable.
+pub(crate) const KEYS: u64 = 20_000;
+/// The load of [`Row::Awake`], which keeps 1,000 regions from hibernating.
+const PACED_GETS: &str = "get --rate 1000 --distribution uniform";
+/// Timeout for a restarted store to become healthy.
+const RESTART_LIMIT: Duration = Duration::from_secs(60);
+
+/// A measurement. Unless it says otherwise, it has three stores, one region, 64 callers and values
+/// of 100 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Row {
+    /// Gets
+    Get,
+    /// Redis GETs at the store that leads the keys
+    RedisGet,
+    /// Redis GETs at another store
+    RedisGetRemote,
+    /// Redis GETs in pipelines of 16, at the store that leads the keys
+    RedisPipeline,
+    /// Redis GETs in pipelines of 16, at another store
+    RedisPipelineRemote,
+    /// Puts of one caller
+    LonePut,
+    /// Puts
+    Put,
+    /// Puts in 3 regions, with a leader on each store
+    #[value(name = "put-3")]
+    Put3,
+    /// Puts in 64 regions
+    #[value(name = "put-64")]
+    Put64,
+    /// Puts in 1,000 regions
+    #[value(name = "put-1000")]
+    Put1000,
+    /// 1,000 gets a second, in one region and in 1,000
+    Awake,
+    /// Gets of 1 KiB from one store, which miss the block cache but not the page cache
+    ColdGet,
+    /// Puts in 64 regions on stores with four shards, before and after a restart
+    Shards,
+    /// Puts on 3 and on 9 stores, with 20 leaders and 21 callers for each store
+    Stores,
+    /// A playground without load
+    Idle,
+}
+
+/// The settings of a run.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The executable that runs every role and generates the load.
+    pub binary: PathBuf,
+    /// The measurements to make. Their order has no effect.
+    pub rows: Vec<Row>,
+    /// Measured duration of each load, in seconds.
+    pub seconds: u64,
+    /// Unmeasured duration of each load, in seconds. At least 1.
+    pub warm_up_seconds: u64,
+}
+
+/// A run in progress.
+struct Run<'a> {
+    settings: &'a Settings,
+    report: Report,
+}
+
+/// Makes the measurements, and prints the table of costs as it grows.
+///
+/// # Errors
+/// A cluster cannot be set up, or a call fails.
+pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
+    let report = Report::start();
+    let mut run = Run { settings, report };
+    let own_cluster = [Row::ColdGet, Row::Shards, Row::Stores, Row::Idle];
+    if settings.rows.iter().any(|row| !own_cluster.contains(row)) {
+        let (cluster, mut layout) = start(Cluster::new(&settings.binary, 1, 3)?).await?;
+        let paced = run.gets(&cluster).await?;
+        run.puts(&cluster, &mut layout).await?;
+        if let Some(paced) = paced {
+            layout.split_into(1_000).await?;
+            run.awake(&cluster, &paced).await?;
+        }
+    }
+    if run.wants(Row::ColdGet) {
+        run.cold_get().await?;
+    }
+    if run.wants(Row::Shards) {
+        run.shards().await?;
+    }
+    if run.wants(Row::Stores) {
+        run.stores().await?;
+    }
+    if run.wants(Row::Idle) {
+        idle::measure(settings, &mut run.report).await?;
+    }
+    Ok(run.report)
+}
+
+/// Starts a cluster whose first store leads all keys, and whose regions change only on request.
+pub(crate) async fn start(planned: Cluster) -> Outcome<(Cluster, Layout)> {
+    let planned = planned.with_store_arguments(&["--memory", "2GiB"]);
+    let cluster = scenario::start(planned.with_store_arguments(&NO_LOAD_SPLITS)).await?;
+    let layout = Layout::new(&cluster, KEYS, bench::key).await?;
+    Ok((cluster, layout))
+}
+
+impl Run<'_> {
+    /// Measures the reads of one region. Returns the cost of [`PACED_GETS`] if it is needed.
+    async fn gets(&mut self, cluster: &Cluster) -> Outcome<Option<Cost>> {
+        let mut has_keys = false;
+        if self.wants(Row::Get) {
+            self.bench("get", cluster, "get").await?;
+            has_keys = true;
+        }
+        let mut paced = None;
+        if self.wants(Row::Awake) {
+            let name = "get, 1,000 a second";
+            paced = Some(self.bench(name, cluster, PACED_GETS).await?);
+            has_keys = true;
+        }
+        for (row, name, store, depth) in [
+            (Row::RedisGet, "Redis GET, led here", 0, 1),
+            (Row::RedisGetRemote, "Redis GET, led elsewhere", 1, 1),
+            (Row::RedisPipeline, "16 pipelined, led here", 0, 16),
+            (
+                Row::RedisPipelineRemote,
+                "16 pipelined, led elsewhere",
+                1,
+                16,
+            ),
+        ] {
+            if !self.wants(row) {
+                continue;
+            }
+            if !std::mem::replace(&mut has_keys, true) {
+                load::fill(cluster).await?;
+            }
+            let load = Load::redis(&cluster.resp()[store], depth).await?;
+            let cost = self.cost(name, cluster, load).await?;
+            self.check(row, &cost);
+        }
+        Ok(paced)
+    }
+
+    async fn puts(&mut self, cluster: &Cluster, layout: &mut Layout) -> Outcome<()> {
+        for (row, name, regions, workload) in [
+            (Row::LonePut, "put, 1 caller", 1, "put --callers 1"),
+            (Row::Put, "put", 1, "put"),
+            (Row::Put3, "put, 3 regions", 3, "put"),
+            (Row::Put64, "put, 64 regions", 64, "put"),
+            (Row::Put1000, "put, 1,000 regions", 1_000, "put"),
+        ] {
+            if self.wants(row) {
+                layout.split_into(regions).await?;
+                let cost = self.bench(name, cluster, workload).await?;
+                self.check(row, &cost);
+            }
+        }
+        Ok(())
+    }
+
+    async fn awake(&mut self, cluster: &Cluster, one_region: &Cost) -> Outcome<()> {
+        // If puts have left keys unwritten, `bench` would first empty the regions one by one.
+        load::fill(cluster).await?;
+        let name = "get, 1,000 a second, 1,000 regions";
+        let cost = self.bench(name, cluster, PACED_GETS).await?;
+        let above = cost.activity.cores() - one_region.activity.cores();
+        let name = "1,000 awake regions: cores above one region";
+        self.report.limit(name, Some(above), 0.08);
+        Ok(())
+    }
+
+    /// The smallest memory budget has a block cache of 4 MiB, a sixteenth of the data.
+    async fn cold_get(&mut self) -> Outcome<()> {
+        let planned = Cluster::new(&self.settings.binary, 1, 1)?;
+        let planned = planned.with_store_arguments(&["--memory", "96MiB"]);
+        let cluster = scenario::start(planned.with_store_arguments(&NO_LOAD_SPLITS)).await?;
+        let load = Load::bench(&cluster, "get --keys 65536 --value-size 1024")?;
+        let name = "get of 1 KiB, not cached, 1 store";
+        let cost = self.cost(name, &cluster, load).await?;
+        if cost.cache_misses.is_some_and(|misses| misses < 0.8) {
+            return Err(format!("only {:.2?} cache misses a get", cost.cache_misses).into());
+        }
+        self.check(Row::ColdGet, &cost);
+        Ok(())
+    }
+
+    async fn shards(&mut self) -> Outcome<()> {
+        const SHARDS: usize = 4;
+        let mut planned = Cluster::new(&self.settings.binary, 1, 3)?;
+        let stores = [0, 1, 2].map(Node::Store);
+        for store in stores {
+            // A release without this setting ignores the variable, but would reject the flag.
+            let variable = ("TINYKV_SHARDS".to_owned(), SHARDS.to_string());
+            planned.site(store).environment.push(variable);
+        }
+        let (mut cluster, mut layout) = start(planned).await?;
+        layout.split_into(64).await?;
+        let name = "put, 64 regions, 4 shards";
+        let before = self.bench(name, &cluster, "put").await?;
+        for store in stores {
+            cluster.kill(store)?;
+        }
+        cluster.start_all()?;
+        for address in cluster.stores() {
+            wait_until_healthy(&address, RESTART_LIMIT).await?;
+        }
+        let after = self.bench("the same after a restart", &cluster, "put");
+        for (name, cost) in [
+            ("busiest of 4 shards, after splits: %", before),
+            ("busiest of 4 shards, after a restart: %", after.await?),
+        ] {
+            let share = cost.activity.busiest_share(is_shard, SHARDS);
+            self.report.limit(name, share.map(|it| 100.0 * it), 40.0);
+        }
+        Ok(())
+    }
+
+    async fn stores(&mut self) -> Outcome<()> {
+        let mut micros = Vec::new();
+        for stores in [3, 9] {
+            let planned = Cluster::new(&self.settings.binary, 1, stores)?;
+            let (cluster, mut layout) = start(planned).await?;
+            let (regions, callers) = (20 * stores, 21 * stores);
+            layout.split_into(regions as u64).await?;
+            let name = format!("put, {stores} stores, {regions} regions");
+            let workload = format!("put --callers {callers}");
+            let cost = self.bench(&name, &cluster, &workload).await?;
+            micros.push(cost.micros_of(|_| true));
+        }
+        let name = "CPU time of a put, 9 stores / 3";
+        self.report.limit(name, Some(micros[1] / micros[0]), 1.2);
+        Ok(())
+    }
+
+    /// Records the limits that apply to the cost of a single load.
+    fn check(&mut self, row: Row, cost: &Cost) {
+        let limits: &[_] = match row {
+            Row::LonePut => &[
+                ("a lone put: switches", Some(cost.switches()), 20.0),
+                ("a lone put: system calls", cost.system_calls, 35.0),
+            ],
+            Row::Put64 => &[("put, 64 regions: allocations", cost.allocations, 25.0)],
+            Row::Put1000 => &[("put, 1,000 regions: Raft messages", cost.messages, 4.5)],
+            Row::RedisGet => &[("local Redis GET: allocations", cost.allocations, 10.0)],
+            Row::RedisPipeline => &[("local pipelined GET: system calls", cost.system_calls, 0.2)],
+            Row::ColdGet => &[("get, not cached: switches", Some(cost.switches()), 0.2)],
+            _ => &[],
+        };
+        for &(name, measured, limit) in limits {
+            self.report.limit(name, measured, limit);
+        }
+    }
+
+    async fn bench(&mut self, name: &str, cluster: &Cluster, workload: &str) -> Outcome<Cost> {
+        let load = Load::bench(cluster, &format!("{workload} --keys {KEYS}"))?;
+        self.cost(name, cluster, load).await
+    }
+
+    async fn cost(&mut self, name: &str, cluster: &Cluster, load: Load) -> Outcome<Cost> {
+        let cost = Box::pin(meter::measure(cluster, load, self.settings)).await;
+        let cost = cost.map_err(|error| format!("{}\n{name}: {error}", cluster.logs()))?;
+        self.report.cost(name, &cost);
+        Ok(cost)
+    }
+
+    fn wants(&self, row: Row) -> bool {
+        self.settings.rows.contains(&row)
+    }
+}

@@ -1,0 +1,53 @@
+//! Measures a playground that serves no calls.
+
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde::Deserialize;
+use tinykv_cluster::cost::{Threads, proportional_bytes};
+use tinykv_cluster::free_ports;
+use tokio::time::sleep;
+
+use super::report::Report;
+use super::{Outcome, Settings};
+use crate::child::Server;
+
+/// The port of a playground's first store, without an offset.
+const STORE_PORT: u16 = 20_160;
+/// Idle time before the measurement: longer than the default of `--hibernate-after-s`.
+const HIBERNATION: Duration = Duration::from_secs(5);
+/// Minimum duration of the measurement in seconds, so that it includes periodic tasks.
+const SECONDS_MIN: u64 = 5;
+
+/// The output of a playground that is ready.
+#[derive(Deserialize)]
+struct Ready {
+    placements: Vec<Role>,
+    stores: Vec<Role>,
+}
+
+#[derive(Deserialize)]
+struct Role {
+    process: u32,
+}
+
+/// Measures placement and the three stores, without the process that supervises them.
+pub(super) async fn measure(settings: &Settings, report: &mut Report) -> Outcome<()> {
+    let offset = free_ports(3)?[0] - STORE_PORT;
+    let mut command = Command::new(&settings.binary);
+    command.args(["-o", "json", "playground", "--port-offset"]);
+    command.arg(offset.to_string()).stderr(Stdio::null());
+    let (_playground, ready): (_, Ready) = Server::start(&mut command)?;
+    let roles = ready.placements.iter().chain(&ready.stores);
+    let processes: Vec<u32> = roles.map(|role| role.process).collect();
+    sleep(HIBERNATION).await;
+    let before = Threads::read(&processes)?;
+    sleep(Duration::from_secs(settings.seconds.max(SECONDS_MIN))).await;
+    let cores = Threads::read(&processes)?.since(&before).cores();
+    let sizes = processes.iter().map(|process| proportional_bytes(*process));
+    let mebibytes = sizes.sum::<io::Result<u64>>()? as f64 / f64::from(1 << 20);
+    report.aim("idle playground: % of a core", 100.0 * cores, 1.0);
+    report.aim("idle playground: proportional set, MiB", mebibytes, 70.0);
+    Ok(())
+}
