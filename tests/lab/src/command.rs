@@ -13,6 +13,7 @@ mod compare_engine;
 mod containers;
 mod descriptors;
 mod diskfull;
+mod floor;
 mod instructions;
 mod kill9;
 mod locks;
@@ -49,6 +50,9 @@ pub(crate) enum Command {
     Regions(regions::Args),
     Scaling(scaling::Args),
     Budget(budget::Args),
+    Floor(floor::Args),
+    #[command(hide = true)]
+    FloorReplica(floor::ReplicaArgs),
     Tls(tls::Args),
     Backups(backups::Args),
     Instructions(instructions::Args),
@@ -76,6 +80,8 @@ impl Command {
             Command::Regions(args) => regions::main(args),
             Command::Scaling(args) => scaling::main(args),
             Command::Budget(args) => budget::main(args),
+            Command::Floor(args) => floor::main(args),
+            Command::FloorReplica(args) => floor::replica(args),
             Command::Tls(args) => tls::main(args),
             Command::Backups(args) => backups::main(args),
             Command::Instructions(args) => instructions::main(args),

@@ -10,6 +10,7 @@ mod child;
 mod command;
 #[cfg(feature = "compare")]
 mod compare;
+mod floor;
 mod instructions;
 pub mod ledger;
 mod program;
