@@ -1,18 +1,28 @@
-//! Compares three stores with three etcd members (Debian package `etcd-server`) and with Redis
-//! (`redis-server`).
+//! Compares three stores with three etcd members, and with Redis, Valkey and Kvrocks.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
-use crate::compare::cluster::{Compared, Figures, Ratio, Settings, compare};
+use crate::compare::cluster::{Compared, Figures, PLAN, Ratio, Settings, SystemKind, compare};
 use crate::{ledger, program};
 
 /// Runs the same workloads on each system in turn, and prints throughput, latency and memory usage.
+/// A system whose program is missing is skipped.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
+    /// Measure only these systems, separated by commas
+    #[arg(long, value_name = "NAME,…", value_enum, value_delimiter = ',')]
+    systems: Vec<SystemKind>,
+    /// Run only these workloads, separated by commas. A name ends with the number of callers, as in
+    /// put-1, put-64, get-64, pipelined-get-64 and shared-get-64
+    #[arg(long, value_name = "NAME,…", value_parser = work_name, value_delimiter = ',')]
+    only: Vec<String>,
+    /// The `tinykv-ctl` to measure [default: the one beside `lab`]
+    #[arg(long, value_name = "FILE")]
+    ctl: Option<PathBuf>,
     /// The etcd executable
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     etcd: PathBuf,
@@ -23,6 +33,12 @@ pub(crate) struct Args {
     /// The Redis executable
     #[arg(long, value_name = "FILE", default_value = "redis-server")]
     redis: PathBuf,
+    /// The Valkey executable
+    #[arg(long, value_name = "FILE", default_value = "valkey-server")]
+    valkey: PathBuf,
+    /// The Kvrocks executable
+    #[arg(long, value_name = "FILE", default_value = "kvrocks")]
+    kvrocks: PathBuf,
     /// Number of keys to preload
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
@@ -56,12 +72,28 @@ pub(crate) fn main(args: Args) -> ExitCode {
     }
 }
 
+fn work_name(text: &str) -> Result<String, String> {
+    let names = PLAN.map(|work| work.name());
+    match names.iter().any(|name| name == text) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("expected one of {}", names.join(", "))),
+    }
+}
+
 fn run(args: &Args) -> Result<(), String> {
+    let mut works = PLAN.to_vec();
+    works.retain(|work| args.only.is_empty() || args.only.contains(&work.name()));
+    let mut systems = SystemKind::value_variants().to_vec();
+    systems.retain(|system| args.systems.is_empty() || args.systems.contains(system));
     let settings = Settings {
-        binary: program::ctl()?,
+        systems,
+        works,
+        binary: program::ctl_or(args.ctl.as_deref())?,
         etcd: args.etcd.clone(),
         etcd_connections: args.etcd_connections,
         redis: args.redis.clone(),
+        valkey: args.valkey.clone(),
+        kvrocks: args.kvrocks.clone(),
         dir: args
             .dir
             .canonicalize()
@@ -88,34 +120,54 @@ fn run(args: &Args) -> Result<(), String> {
 fn print(compared: &Compared) {
     let millis = |micros: u64| format!("{:.2}", micros as f64 / 1e3);
     let calls = |one: &Figures| format!("{:.0}", one.per_second);
-    table(compared, "calls a second", calls, |ratio| ratio.calls);
-    println!();
     let latency = |one: &Figures| format!("{} / {}", millis(one.p50_us), millis(one.p99_us));
-    table(compared, "p50 / p99, ms", latency, |ratio| ratio.p99);
-    println!();
+    table(compared, "calls a second", &figures(compared, calls));
+    table(compared, "p50 / p99, ms", &figures(compared, latency));
+    table(compared, "ratio of calls", &ratios(compared, |it| it.calls));
+    table(compared, "ratio of p99", &ratios(compared, |it| it.p99));
     for system in &compared.systems {
         let mebibytes = system.memory_bytes >> 20;
-        println!("{}: {mebibytes} MiB in the largest process", system.system);
+        println!(
+            "{}: {mebibytes} MiB in the largest process",
+            system.system.title()
+        );
     }
     let disk = millis(compared.fdatasync_us);
     println!("one fdatasync of 4 KiB: {disk} ms");
 }
 
-fn table(
-    compared: &Compared,
-    unit: &str,
-    cell: impl Fn(&Figures) -> String,
-    ratio: impl Fn(&Ratio) -> f64,
-) {
-    let systems = &compared.systems;
-    let names: Vec<&str> = systems.iter().map(|system| system.system).collect();
-    println!("| {unit} | {} | TinyKV / etcd |", names.join(" | "));
-    println!("| --- |{} ---: |", " ---: |".repeat(names.len()));
-    for (at, (work, ratios)) in compared.works.iter().zip(&compared.ratios).enumerate() {
-        let cells = systems.iter().map(|system| system.figures[at].as_ref());
-        let cells: Vec<String> = cells
-            .map(|figures| figures.map_or_else(|| "–".to_owned(), &cell))
-            .collect();
-        println!("| {work} | {} | {:.2} |", cells.join(" | "), ratio(ratios));
+/// A column of a table: its heading, and a cell for each workload that has a result.
+type Column = (String, Vec<Option<String>>);
+
+fn figures(compared: &Compared, cell: impl Fn(&Figures) -> String) -> Vec<Column> {
+    let columns = compared.systems.iter().map(|outcome| {
+        let cells = outcome.figures.iter().map(|it| it.as_ref().map(&cell));
+        (outcome.system.title().to_owned(), cells.collect())
+    });
+    columns.collect()
+}
+
+fn ratios(compared: &Compared, select: fn(Ratio) -> f64) -> Vec<Column> {
+    let cell = |ratio| format!("{:.2}", select(ratio));
+    let columns = compared.ratios.iter().map(|pair| {
+        let cells = pair.ratios.iter().map(|ratio| ratio.map(cell));
+        let heading = pair.systems.map(SystemKind::title).join(" / ");
+        (heading, cells.collect())
+    });
+    columns.collect()
+}
+
+fn table(compared: &Compared, unit: &str, columns: &[Column]) {
+    if columns.is_empty() {
+        return;
     }
+    let headings: Vec<&str> = columns.iter().map(|(heading, _)| &heading[..]).collect();
+    println!("| {unit} | {} |", headings.join(" | "));
+    println!("| --- |{}", " ---: |".repeat(columns.len()));
+    for (at, work) in compared.works.iter().enumerate() {
+        let cells = columns.iter().map(|(_, cells)| cells[at].as_deref());
+        let cells: Vec<&str> = cells.map(|cell| cell.unwrap_or("–")).collect();
+        println!("| {work} | {} |", cells.join(" | "));
+    }
+    println!();
 }

@@ -1,14 +1,16 @@
-//! Compares three TinyKV stores with three etcd members and with a single Redis server.
+//! Compares three TinyKV stores with three etcd members, and with single servers of Redis, Valkey
+//! and Kvrocks.
 //!
 //! In each round, every system starts empty on the same disk and runs the same workloads, with the
-//! same number of callers and the same keys and values. Each caller makes one call at a time.
-//! Writes are acknowledged once they are synced, on a majority of the replicas if there are three.
-//! Reads see the latest write. Only one system runs at a time.
+//! same number of callers and the same keys and values. Each caller makes one call, or one pipeline,
+//! at a time. Writes are acknowledged once they are synced, on a majority of the replicas if there
+//! are three. Reads see the latest write. Only one system runs at a time.
 
 mod data;
 mod disk;
 mod etcd;
 mod load;
+mod pipeline;
 mod processes;
 mod redis;
 mod system;
@@ -23,6 +25,7 @@ use serde::Serialize;
 use data::Data;
 pub(crate) use load::{Figures, Operation, Work};
 use system::System;
+pub(crate) use system::SystemKind;
 
 /// Size of a value, in bytes.
 const VALUE_BYTES: usize = 100;
@@ -31,18 +34,32 @@ const fn work(operation: Operation, callers: usize) -> Work {
     Work { operation, callers }
 }
 
-/// The workloads that each system runs, in order.
-const PLAN: [Work; 10] = [
+/// All workloads, in the order in which they run.
+pub(crate) const PLAN: [Work; 12] = [
     work(Operation::Put, 1),
     work(Operation::Put, 64),
     work(Operation::Put, 256),
     work(Operation::Get, 64),
     work(Operation::Get, 256),
+    work(Operation::PipelinedGet, 64),
+    work(Operation::SharedGet, 64),
     work(Operation::YcsbA, 64),
     work(Operation::Scan, 16),
     work(Operation::Commit, 1),
     work(Operation::Commit, 64),
     work(Operation::Exchange, 64),
+];
+
+/// The pairs of systems whose results are divided, the first by the second.
+const PAIRS: [[SystemKind; 2]; 8] = [
+    [SystemKind::Tinykv, SystemKind::Etcd],
+    [SystemKind::Resp, SystemKind::Redis],
+    [SystemKind::Resp, SystemKind::Valkey],
+    [SystemKind::Resp, SystemKind::Kvrocks],
+    [SystemKind::RespLocal, SystemKind::Redis],
+    [SystemKind::RespLocal, SystemKind::Valkey],
+    [SystemKind::RespLocal, SystemKind::Kvrocks],
+    [SystemKind::Regions1000, SystemKind::Regions3],
 ];
 
 /// A callback that receives the command lines of third-party programs.
@@ -51,6 +68,10 @@ pub(crate) type Tell = fn(String);
 /// The settings of a comparison.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
+    /// The systems to measure.
+    pub systems: Vec<SystemKind>,
+    /// The workloads to run, in the order of [`PLAN`].
+    pub works: Vec<Work>,
     /// The executable that runs every TinyKV role.
     pub binary: PathBuf,
     /// The etcd executable.
@@ -59,6 +80,10 @@ pub(crate) struct Settings {
     pub etcd_connections: usize,
     /// The Redis executable.
     pub redis: PathBuf,
+    /// The Valkey executable.
+    pub valkey: PathBuf,
+    /// The Kvrocks executable.
+    pub kvrocks: PathBuf,
     /// Directory for all temporary data.
     pub dir: PathBuf,
     /// Number of keys to preload.
@@ -74,8 +99,8 @@ pub(crate) struct Settings {
 /// The results of one combination of system and client.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Outcome {
-    /// Name of the system.
-    pub system: &'static str,
+    /// The system and client.
+    pub system: SystemKind,
     /// Results per workload; `None` if the system does not support the operation.
     pub figures: Vec<Option<Figures>>,
     /// Memory of the system's largest process after all workloads, excluding file-mapped pages.
@@ -87,15 +112,24 @@ pub(crate) struct Outcome {
 pub(crate) struct Compared {
     /// The workloads, in the same order as the results.
     pub works: Vec<Work>,
-    /// Results per system. TinyKV with its native client is first, and etcd is second.
+    /// Results per system, without the systems whose program is missing.
     pub systems: Vec<Outcome>,
-    /// Ratios of TinyKV with its native client to etcd, per workload.
-    pub ratios: Vec<Ratio>,
+    /// Ratios for each pair of systems that was measured.
+    pub ratios: Vec<Ratios>,
     /// Time to write 4 KiB and `fdatasync` it, in microseconds.
     pub fdatasync_us: u64,
 }
 
-/// The ratios of TinyKV's results to etcd's.
+/// The results of one system divided by those of another.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Ratios {
+    /// The dividend and the divisor.
+    pub systems: [SystemKind; 2],
+    /// Ratios per workload; `None` unless both systems support the operation.
+    pub ratios: Vec<Option<Ratio>>,
+}
+
+/// The ratios for one workload.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Ratio {
     /// Ratio of calls per second.
@@ -104,63 +138,110 @@ pub(crate) struct Ratio {
     pub p99: f64,
 }
 
-/// Runs all workloads on each system in turn, in every round. `tell` receives the command lines of
-/// third-party programs.
+/// Runs the workloads on each system in turn, in every round. A system whose program is missing is
+/// reported and skipped. `tell` receives the command lines of third-party programs.
 ///
 /// # Errors
-/// A program cannot be run, or a call failed.
+/// A system does not start, or a call failed.
 pub(crate) async fn compare(settings: &Settings, tell: Tell) -> Result<Compared, String> {
-    for (program, remedy) in [
-        (&settings.etcd, etcd::REMEDY),
-        (&settings.redis, redis::REMEDY),
-    ] {
-        processes::check(program, remedy)?;
-    }
+    let mut kinds = settings.systems.clone();
+    kinds.retain(|kind| is_installed(*kind, settings));
     let data = Arc::new(Data::new(settings.keys, VALUE_BYTES));
     let (mut rounds, mut syncs) = (Vec::new(), Vec::new());
     for round in 0..settings.rounds {
         let tell: Tell = if round == 0 { tell } else { |_| {} };
         syncs.push(disk::fdatasync_us(&settings.dir)?);
-        rounds.push([
-            measure(tinykv::own(settings).await?, &data, settings).await?,
-            measure(etcd::start(settings, tell).await?, &data, settings).await?,
-            measure(tinykv::by_tikv_client(settings).await?, &data, settings).await?,
-            measure(tinykv::by_resp(settings).await?, &data, settings).await?,
-            measure(redis::start(settings, tell).await?, &data, settings).await?,
-        ]);
+        let mut outcomes = Vec::new();
+        for &kind in &kinds {
+            outcomes.push(Box::pin(start_and_measure(kind, &data, settings, tell)).await?);
+        }
+        rounds.push(outcomes);
     }
-    let systems: Vec<Outcome> = (0..rounds[0].len())
+    let systems: Vec<Outcome> = (0..kinds.len())
         .map(|at| middle(rounds.iter().map(|round| &round[at]).collect()))
         .collect();
-    let figures = |at: usize| systems[at].figures.iter().flatten();
-    let ratios = figures(0).zip(figures(1)).map(|(tinykv, etcd)| Ratio {
-        calls: tinykv.per_second / etcd.per_second,
-        p99: tinykv.p99_us as f64 / etcd.p99_us as f64,
-    });
+    let ratios = PAIRS.into_iter().filter_map(|pair| divide(&systems, pair));
     Ok(Compared {
-        works: PLAN.to_vec(),
+        works: settings.works.clone(),
         ratios: ratios.collect(),
         systems,
         fdatasync_us: median(syncs),
     })
 }
 
+fn is_installed(kind: SystemKind, settings: &Settings) -> bool {
+    let (program, remedy) = match kind {
+        SystemKind::Etcd => (&settings.etcd, etcd::REMEDY),
+        SystemKind::Redis => (&settings.redis, redis::REMEDY),
+        SystemKind::Valkey => (&settings.valkey, redis::VALKEY_REMEDY),
+        SystemKind::Kvrocks => (&settings.kvrocks, redis::KVROCKS_REMEDY),
+        _ => return true,
+    };
+    let checked = processes::check(program, remedy);
+    checked
+        .inspect_err(|problem| tinykv_cluster::skip(kind.title(), problem))
+        .is_ok()
+}
+
+async fn start_and_measure(
+    kind: SystemKind,
+    data: &Arc<Data>,
+    settings: &Settings,
+    tell: Tell,
+) -> Result<Outcome, String> {
+    match kind {
+        SystemKind::Tinykv => measure(kind, tinykv::own(settings).await?, data, settings).await,
+        SystemKind::Etcd => measure(kind, etcd::start(settings, tell).await?, data, settings).await,
+        SystemKind::TikvClient => {
+            let system = tinykv::by_tikv_client(settings).await?;
+            measure(kind, system, data, settings).await
+        }
+        SystemKind::Resp | SystemKind::RespLocal => {
+            let system = match kind {
+                SystemKind::Resp => tinykv::by_resp(settings).await?,
+                _ => tinykv::by_resp_at_leader(settings).await?,
+            };
+            measure(kind, system, data, settings).await
+        }
+        SystemKind::Redis | SystemKind::Valkey | SystemKind::Kvrocks => {
+            let (program, durability) = match kind {
+                SystemKind::Redis => (&settings.redis, redis::SYNC_ALWAYS),
+                SystemKind::Valkey => (&settings.valkey, redis::SYNC_ALWAYS),
+                _ => (&settings.kvrocks, redis::KVROCKS_SYNC_ALWAYS),
+            };
+            let system = redis::start(program, durability, settings, tell).await?;
+            measure(kind, system, data, settings).await
+        }
+        SystemKind::Regions3 | SystemKind::Regions1000 => {
+            let regions = match kind {
+                SystemKind::Regions3 => 3,
+                _ => 1_000,
+            };
+            let system = tinykv::in_regions(settings, regions).await?;
+            measure(kind, system, data, settings).await
+        }
+    }
+}
+
 async fn measure<S: System>(
+    kind: SystemKind,
     system: S,
     data: &Arc<Data>,
     settings: &Settings,
 ) -> Result<Outcome, String> {
-    let failed = |problem: String| format!("{}\n{}: {problem}", system.logs(), S::NAME);
+    let failed = |problem: String| format!("{}\n{}: {problem}", system.logs(), kind.title());
     data.fill(&system).await.map_err(failed)?;
     let mut figures = Vec::new();
     let mut has_begun = false;
-    for work in PLAN {
+    for &work in &settings.works {
         let is_possible = match work.operation {
             Operation::Scan => S::IS_ORDERED,
             Operation::Commit | Operation::Exchange => S::IS_TRANSACTIONAL,
+            Operation::PipelinedGet | Operation::SharedGet => system.resp_address().is_some(),
             _ => true,
         };
-        if !has_begun && is_possible && work.operation == Operation::Commit {
+        let is_transaction = matches!(work.operation, Operation::Commit | Operation::Exchange);
+        if !has_begun && is_possible && is_transaction {
             has_begun = true;
             let (pairs, middle) = data.halves();
             system
@@ -182,14 +263,14 @@ async fn measure<S: System>(
         memory_bytes = memory_bytes.max(processes::memory_bytes(process)?);
     }
     Ok(Outcome {
-        system: S::NAME,
+        system: kind,
         figures,
         memory_bytes,
     })
 }
 
 fn middle(rounds: Vec<&Outcome>) -> Outcome {
-    let figures = (0..PLAN.len()).map(|at| {
+    let figures = (0..rounds[0].figures.len()).map(|at| {
         let figures: Option<Vec<Figures>> = rounds.iter().map(|round| round.figures[at]).collect();
         figures.map(|all| Figures {
             per_second: median(all.iter().map(|one| one.per_second).collect()),
@@ -202,6 +283,20 @@ fn middle(rounds: Vec<&Outcome>) -> Outcome {
         figures: figures.collect(),
         memory_bytes: median(rounds.iter().map(|round| round.memory_bytes).collect()),
     }
+}
+
+/// Returns the ratios of a pair, or `None` unless both systems were measured.
+fn divide(outcomes: &[Outcome], systems: [SystemKind; 2]) -> Option<Ratios> {
+    let [dividend, divisor] = systems.map(|kind| outcomes.iter().find(|it| it.system == kind));
+    let figures = dividend?.figures.iter().zip(&divisor?.figures);
+    let ratios = figures.map(|(one, other)| {
+        one.zip(*other).map(|(one, other)| Ratio {
+            calls: one.per_second / other.per_second,
+            p99: one.p99_us as f64 / other.p99_us as f64,
+        })
+    });
+    let ratios = ratios.collect();
+    Some(Ratios { systems, ratios })
 }
 
 fn median<T: PartialOrd + Copy>(mut values: Vec<T>) -> T {

@@ -106,5 +106,10 @@ impl Data {
 }
 
 fn key(number: u64) -> Bytes {
-    Bytes::from(format!("key{number:013}"))
+    Bytes::from(key_text(number))
+}
+
+/// Returns the key with this number. Keys sort in numeric order.
+pub(super) fn key_text(number: u64) -> String {
+    format!("key{number:013}")
 }

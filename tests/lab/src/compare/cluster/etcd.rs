@@ -98,7 +98,6 @@ async fn leader(ports: &[u16]) -> Result<String, String> {
 }
 
 impl System for Etcd {
-    const NAME: &'static str = "etcd";
     const IS_ORDERED: bool = true;
     const IS_TRANSACTIONAL: bool = true;
     type Caller = EtcdCaller;

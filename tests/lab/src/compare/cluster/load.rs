@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::super::embedded::Random;
-use super::Settings;
 use super::data::Data;
 use super::system::{Caller, System};
+use super::{Settings, pipeline};
 
 /// Number of pairs that a scan reads.
 const SCAN_LENGTH: u32 = 50;
@@ -23,6 +23,10 @@ pub(crate) enum Operation {
     Put,
     /// Read the latest value.
     Get,
+    /// Send 16 GETs of Redis's protocol at once, and read their replies.
+    PipelinedGet,
+    /// Send a GET of Redis's protocol on a connection that all callers share.
+    SharedGet,
     /// Half reads and half writes, with skewed key popularity.
     YcsbA,
     /// Read 50 pairs in order.
@@ -42,11 +46,30 @@ pub(crate) struct Work {
     pub callers: usize,
 }
 
+impl Work {
+    /// Returns the name that selects this workload on the command line, such as `put-64`.
+    pub(crate) fn name(self) -> String {
+        let operation = match self.operation {
+            Operation::Put => "put",
+            Operation::Get => "get",
+            Operation::PipelinedGet => "pipelined-get",
+            Operation::SharedGet => "shared-get",
+            Operation::YcsbA => "ycsb-a",
+            Operation::Scan => "scan",
+            Operation::Commit => "commit",
+            Operation::Exchange => "exchange",
+        };
+        format!("{operation}-{}", self.callers)
+    }
+}
+
 impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let operation = match self.operation {
             Operation::Put => "put",
             Operation::Get => "get",
+            Operation::PipelinedGet => "get in pipelines of 16",
+            Operation::SharedGet => "get on one shared connection",
             Operation::YcsbA => "YCSB A",
             Operation::Scan => "scan of 50",
             Operation::Commit => "put by a transaction",
@@ -75,17 +98,12 @@ pub(super) async fn run<S: System>(
     data: &Arc<Data>,
     settings: &Settings,
 ) -> Result<Figures, String> {
-    let mut callers = Vec::new();
-    for _ in 0..work.callers {
-        callers.push(system.caller().await?);
-    }
-    let start = Instant::now() + settings.warm_up;
-    let end = start + settings.duration;
-    let mut asking = JoinSet::new();
-    for (number, caller) in callers.into_iter().enumerate() {
-        let data = Arc::clone(data);
-        asking.spawn(async move { ask(caller, number, work.operation, &data, start, end).await });
-    }
+    let mut asking = match (work.operation, system.resp_address()) {
+        (Operation::PipelinedGet | Operation::SharedGet, Some(address)) => {
+            pipeline::spawn(address, work, data, settings).await?
+        }
+        _ => spawn(system, work, data, settings).await?,
+    };
     let mut latencies = Vec::new();
     while let Some(took) = asking.join_next().await {
         latencies.extend(took.map_err(|error| error.to_string())??);
@@ -97,6 +115,29 @@ pub(super) async fn run<S: System>(
         p50_us: quantile(0.5),
         p99_us: quantile(0.99),
     })
+}
+
+/// Tasks that generate load. Each returns the latencies of its measured calls, in microseconds.
+pub(super) type Tasks = JoinSet<Result<Vec<u64>, String>>;
+
+async fn spawn<S: System>(
+    system: &S,
+    work: Work,
+    data: &Arc<Data>,
+    settings: &Settings,
+) -> Result<Tasks, String> {
+    let mut callers = Vec::new();
+    for _ in 0..work.callers {
+        callers.push(system.caller().await?);
+    }
+    let start = Instant::now() + settings.warm_up;
+    let end = start + settings.duration;
+    let mut asking = JoinSet::new();
+    for (number, caller) in callers.into_iter().enumerate() {
+        let data = Arc::clone(data);
+        asking.spawn(async move { ask(caller, number, work.operation, &data, start, end).await });
+    }
+    Ok(asking)
 }
 
 /// Runs one caller until `end`. Returns the latency, in microseconds, of each call that began after
@@ -122,6 +163,9 @@ async fn ask<C: Caller>(
                 caller.put(key, value).await?;
             }
             Operation::Get => expect(data, caller.get(data.uniform(&mut random)).await?)?,
+            Operation::PipelinedGet | Operation::SharedGet => {
+                return Err("the system does not use Redis's protocol".to_owned());
+            }
             Operation::YcsbA => {
                 let key = data.skewed(&mut random);
                 match random.next().is_multiple_of(2) {
@@ -148,7 +192,7 @@ async fn ask<C: Caller>(
     }
 }
 
-fn expect(data: &Data, read: Option<usize>) -> Result<(), String> {
+pub(super) fn expect(data: &Data, read: Option<usize>) -> Result<(), String> {
     match read == Some(data.value_bytes()) {
         true => Ok(()),
         false => Err(format!("a read found {read:?} bytes")),

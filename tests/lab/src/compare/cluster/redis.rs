@@ -1,5 +1,7 @@
-//! A single Redis server, and a client for the protocol that it shares with TinyKV's stores.
+//! A single server of Redis, Valkey or Kvrocks, and a client for the protocol that they share with
+//! TinyKV's stores.
 
+use std::path::Path;
 use std::process::Command;
 
 use bytes::Bytes;
@@ -14,28 +16,43 @@ use tinykv_cluster::{free_ports, resp};
 pub(super) const REMEDY: &str =
     "Redis comes with `apt install redis-server`; `--redis FILE` names another program.";
 
+pub(super) const VALKEY_REMEDY: &str = "Valkey comes with `micromamba create -p DIR -c conda-forge \
+    valkey-server`; then give `--valkey DIR/bin/valkey-server`.";
+pub(super) const KVROCKS_REMEDY: &str = "Kvrocks comes with `micromamba create -p DIR -c \
+    conda-forge kvrocks`; then give `--kvrocks DIR/bin/kvrocks`.";
+
+/// The arguments with which Redis and Valkey sync each write before they reply.
+pub(super) const SYNC_ALWAYS: &[&str] = &[
+    "--appendonly",
+    "yes",
+    "--appendfsync",
+    "always",
+    "--save",
+    "",
+];
+/// The arguments with which Kvrocks syncs each write before it replies.
+pub(super) const KVROCKS_SYNC_ALWAYS: &[&str] = &["--rocksdb.write_options.sync", "yes"];
+
 pub(super) struct Redis {
     processes: Processes,
     address: String,
 }
 
-/// Starts a server that syncs each write before it replies.
-pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Redis, String> {
+/// Starts a server, with the arguments in `durability`.
+pub(super) async fn start(
+    program: &Path,
+    durability: &[&str],
+    settings: &Settings,
+    tell: Tell,
+) -> Result<Redis, String> {
     let mut processes = Processes::new(&settings.dir)?;
     let ports = free_ports(1).map_err(|error| error.to_string())?;
     let port = ports[0].to_string();
-    let mut command = Command::new(&settings.redis);
+    let mut command = Command::new(program);
     command
         .args(["--bind", "127.0.0.1", "--port", &port, "--dir"])
         .arg(processes.dir())
-        .args([
-            "--appendonly",
-            "yes",
-            "--appendfsync",
-            "always",
-            "--save",
-            "",
-        ]);
+        .args(durability);
     processes.start(command, tell)?;
     let address = format!("127.0.0.1:{port}");
     until(async || {
@@ -43,17 +60,20 @@ pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Redis, Stri
         caller.call(&[b"PING"]).await
     })
     .await
-    .map_err(|problem| format!("Redis: {problem}\n{}", processes.logs()))?;
+    .map_err(|problem| format!("{}: {problem}\n{}", program.display(), processes.logs()))?;
     Ok(Redis { processes, address })
 }
 
 impl System for Redis {
-    const NAME: &'static str = "Redis";
     const IS_ORDERED: bool = false;
     type Caller = RespCaller;
 
     async fn caller(&self) -> Result<RespCaller, String> {
         RespCaller::connect(&self.address).await
+    }
+
+    fn resp_address(&self) -> Option<&str> {
+        Some(&self.address)
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -82,8 +102,24 @@ impl RespCaller {
 
     /// Sends a command and returns the length of the value in the reply, if there is one.
     async fn call(&mut self, words: &[&[u8]]) -> Result<Option<usize>, String> {
+        self.send(&resp::command(words)).await?;
+        self.receive().await
+    }
+
+    /// Sends encoded commands without waiting for their replies.
+    pub(super) async fn send(&mut self, commands: &[u8]) -> Result<(), String> {
+        let sent = self.0.write_all(commands).await;
+        sent.map_err(|error| error.to_string())
+    }
+
+    /// Returns whether a further reply has begun to arrive.
+    pub(super) fn has_reply(&self) -> bool {
+        !self.0.buffer().is_empty()
+    }
+
+    /// Reads a reply and returns the length of its value, if there is one.
+    pub(super) async fn receive(&mut self) -> Result<Option<usize>, String> {
         let exchange = async {
-            self.0.write_all(&resp::command(words)).await?;
             let mut line = String::new();
             self.0.read_line(&mut line).await?;
             let length = line

@@ -9,9 +9,11 @@ use tinykv_client::{
 };
 
 use super::Settings;
+use super::data::key_text;
 use super::redis::RespCaller;
 use super::system::{Caller, System};
 use tinykv_cluster::health::wait_until_whole;
+use tinykv_cluster::layout::{Layout, NO_LOAD_SPLITS};
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, Node, Planned, free_ports};
 
@@ -24,6 +26,9 @@ const FILL_KEYS: usize = 500;
 
 /// TinyKV accessed through its native clients.
 pub(super) struct Own(Cluster, OwnCaller);
+
+/// TinyKV accessed through its native client, with the raw keys in a fixed number of regions.
+pub(super) struct InRegions(Cluster, OwnCaller);
 
 /// A pair of native clients: one for raw keys and one for transactions.
 #[derive(Clone)]
@@ -39,7 +44,18 @@ pub(super) struct ByTikvClient(Cluster, tikv_client::RawClient);
 pub(super) struct ByResp(Cluster);
 
 pub(super) async fn own(settings: &Settings) -> Result<Own, String> {
-    let cluster = start(settings).await?;
+    let cluster = start(settings, &[]).await?;
+    let caller = connect(&cluster).await?;
+    Ok(Own(cluster, caller))
+}
+
+pub(super) async fn in_regions(settings: &Settings, regions: u64) -> Result<InRegions, String> {
+    let cluster = start_in_regions(settings, regions).await?;
+    let caller = connect(&cluster).await?;
+    Ok(InRegions(cluster, caller))
+}
+
+async fn connect(cluster: &Cluster) -> Result<OwnCaller, String> {
     let options = Options {
         deadline: CALL_TIME_MAX,
     };
@@ -48,15 +64,14 @@ pub(super) async fn own(settings: &Settings) -> Result<Own, String> {
     let options = TransactionOptions::default().deadline(CALL_TIME_MAX);
     let transactions = TransactionClient::connect(&cluster.placements(), options).await;
     let transactions = transactions.map_err(|error| error.to_string())?;
-    let caller = OwnCaller {
+    Ok(OwnCaller {
         plain,
         transactions,
-    };
-    Ok(Own(cluster, caller))
+    })
 }
 
 pub(super) async fn by_tikv_client(settings: &Settings) -> Result<ByTikvClient, String> {
-    let cluster = start(settings).await?;
+    let cluster = start(settings, &[]).await?;
     let config = tikv_client::Config::default().with_timeout(CALL_TIME_MAX);
     let client = tikv_client::RawClient::new_with_config(cluster.placements(), config).await;
     let client = client.map_err(|error| error.to_string())?;
@@ -64,10 +79,23 @@ pub(super) async fn by_tikv_client(settings: &Settings) -> Result<ByTikvClient, 
 }
 
 pub(super) async fn by_resp(settings: &Settings) -> Result<ByResp, String> {
-    Ok(ByResp(start(settings).await?))
+    Ok(ByResp(start(settings, &[]).await?))
 }
 
-async fn start(settings: &Settings) -> Result<Cluster, String> {
+pub(super) async fn by_resp_at_leader(settings: &Settings) -> Result<ByResp, String> {
+    Ok(ByResp(start_in_regions(settings, 1).await?))
+}
+
+/// Starts a cluster whose regions and leaders stay as they are. The first store leads the first
+/// region.
+async fn start_in_regions(settings: &Settings, regions: u64) -> Result<Cluster, String> {
+    let cluster = start(settings, &NO_LOAD_SPLITS).await?;
+    let mut layout = Layout::new(&cluster, settings.keys, key_text).await?;
+    layout.split_into(regions).await?;
+    Ok(cluster)
+}
+
+async fn start(settings: &Settings, store_arguments: &[&str]) -> Result<Cluster, String> {
     let plan = || {
         let ports = free_ports(1 + 2 * STORES)?;
         let addresses: Vec<String> = ports
@@ -87,7 +115,8 @@ async fn start(settings: &Settings) -> Result<Cluster, String> {
             &settings.dir,
             vec![placement],
             stores.collect(),
-        )?;
+        )?
+        .with_store_arguments(store_arguments);
         cluster.start_all()?;
         Ok(cluster)
     };
@@ -105,7 +134,6 @@ fn stores(cluster: &Cluster) -> Vec<u32> {
 }
 
 impl System for Own {
-    const NAME: &'static str = "TinyKV";
     const IS_ORDERED: bool = true;
     const IS_TRANSACTIONAL: bool = true;
     type Caller = OwnCaller;
@@ -130,6 +158,23 @@ impl System for Own {
             committed.map_err(|error| error.to_string())?;
         }
         Ok(())
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        stores(&self.0)
+    }
+
+    fn logs(&self) -> String {
+        self.0.logs()
+    }
+}
+
+impl System for InRegions {
+    const IS_ORDERED: bool = true;
+    type Caller = OwnCaller;
+
+    async fn caller(&self) -> Result<OwnCaller, String> {
+        Ok(self.1.clone())
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -195,7 +240,6 @@ impl Caller for OwnCaller {
 }
 
 impl System for ByTikvClient {
-    const NAME: &'static str = "TinyKV by tikv-client";
     const IS_ORDERED: bool = true;
     type Caller = tikv_client::RawClient;
 
@@ -242,12 +286,15 @@ impl Caller for tikv_client::RawClient {
 }
 
 impl System for ByResp {
-    const NAME: &'static str = "TinyKV by Redis's protocol";
     const IS_ORDERED: bool = false;
     type Caller = RespCaller;
 
     async fn caller(&self) -> Result<RespCaller, String> {
         RespCaller::connect(&self.0.resp()[0]).await
+    }
+
+    fn resp_address(&self) -> Option<&str> {
+        Some(&self.0.resp()[0])
     }
 
     fn processes(&self) -> Vec<u32> {
