@@ -63,12 +63,21 @@ pub(crate) fn main(args: Args) -> ExitCode {
 }
 
 fn print(compared: &[Compared]) {
-    println!("| work | threads | TinyKV | RocksDB | Fjall | TinyKV / RocksDB |");
-    println!("| --- | ---: | ---: | ---: | ---: | ---: |");
+    println!("| work | threads | TinyKV | RocksDB | Fjall | TinyKV / RocksDB | TinyKV / Fjall |");
+    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
+    let cell = |figure: Option<f64>, decimals: usize| {
+        figure.map_or_else(|| "–".to_owned(), |figure| format!("{figure:.decimals$}"))
+    };
     for one in compared {
         println!(
-            "| {} | {} | {:.0} | {:.0} | {:.0} | {:.2} |",
-            one.work, one.threads, one.tinykv, one.rocksdb, one.fjall, one.ratio
+            "| {} | {} | {:.0} | {} | {:.0} | {} | {:.2} |",
+            one.work,
+            one.threads,
+            one.tinykv,
+            cell(one.rocksdb, 0),
+            one.fjall,
+            cell(one.ratio, 2),
+            one.tinykv / one.fjall
         );
     }
 }

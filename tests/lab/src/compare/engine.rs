@@ -27,12 +27,12 @@ pub(crate) struct Compared {
     pub threads: u64,
     /// Operations per second of the embedded engine.
     pub tinykv: f64,
-    /// Operations per second of RocksDB.
-    pub rocksdb: f64,
+    /// Operations per second of RocksDB; `None` if its benchmark is not installed.
+    pub rocksdb: Option<f64>,
     /// Operations per second of Fjall.
     pub fjall: f64,
     /// TinyKV's rate divided by RocksDB's.
-    pub ratio: f64,
+    pub ratio: Option<f64>,
 }
 
 const fn work(name: &'static str, threads: u64, part: u64) -> Work {
@@ -64,10 +64,10 @@ const PLAN: [&[&[Work]]; 4] = [
 ];
 
 /// Runs all workloads on each engine in turn, `rounds` times. `tell` receives the command lines of
-/// `db_bench`.
+/// `db_bench`. If that program is missing, RocksDB is reported and skipped.
 ///
 /// # Errors
-/// RocksDB's benchmark cannot be run, or a temporary directory cannot be created.
+/// RocksDB's benchmark fails, or a temporary directory cannot be created.
 pub(crate) fn compare(
     dir: &Path,
     size: Size,
@@ -75,6 +75,7 @@ pub(crate) fn compare(
     mut tell: impl FnMut(String),
 ) -> Result<Vec<Compared>, String> {
     let data = Data::new(size.keys, size.value_bytes);
+    let has_rocksdb = rocksdb::is_installed();
     let mut all: Vec<(Work, [Vec<f64>; 3])> = Vec::new();
     for round in 0..rounds {
         let mut rates = [Vec::new(), Vec::new(), Vec::new()];
@@ -88,7 +89,7 @@ pub(crate) fn compare(
             rates[0].extend(ours(&|dir| Box::new(tinykv::open(dir, size.cache_bytes)))?);
             rates[2].extend(ours(&|dir| Box::new(fjall::open(dir, size.cache_bytes)))?);
             let place = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
-            for (at, works) in parts.iter().enumerate() {
+            for (at, works) in parts.iter().enumerate().filter(|_| has_rocksdb) {
                 let Size {
                     keys,
                     value_bytes,
@@ -108,25 +109,26 @@ pub(crate) fn compare(
                 all.push((*work, Default::default()));
             }
             for (of_all, rates) in all[at].1.iter_mut().zip(&rates) {
-                of_all.push(rates[at]);
+                of_all.extend(rates.get(at));
             }
         }
     }
     let compared = all.into_iter().map(|(work, rates)| {
         let [tinykv, rocksdb, fjall] = rates.map(median);
+        let (tinykv, fjall) = tinykv.zip(fjall).expect("they run in every round");
         Compared {
             work: work.name.to_owned(),
             threads: work.threads,
             tinykv,
             rocksdb,
             fjall,
-            ratio: tinykv / rocksdb,
+            ratio: rocksdb.map(|rocksdb| tinykv / rocksdb),
         }
     });
     Ok(compared.collect())
 }
 
-fn median(mut rates: Vec<f64>) -> f64 {
+fn median(mut rates: Vec<f64>) -> Option<f64> {
     rates.sort_by(f64::total_cmp);
-    rates[rates.len() / 2]
+    rates.get(rates.len() / 2).copied()
 }

@@ -5,6 +5,16 @@ use std::process::Command;
 
 use super::embedded::Work;
 
+/// Returns whether `db_bench` can be run, and reports a skip if not.
+pub(super) fn is_installed() -> bool {
+    let output = Command::new("db_bench").arg("--version").output();
+    let skip = |error: &std::io::Error| {
+        let problem = format!("db_bench (of rocksdb-tools) cannot be run: {error}");
+        tinykv_cluster::skip("RocksDB", &problem);
+    };
+    output.inspect_err(skip).is_ok()
+}
+
 /// Builds the command that runs `works` in order, on a new database if `is_new` is set and on the
 /// existing one otherwise.
 pub(super) fn command(
