@@ -35,17 +35,16 @@ pub(crate) struct Args {
     /// Total size of the values, in MiB; each is 1 KiB and compresses to half
     #[arg(long, default_value_t = 10_240)]
     mib: u64,
+    /// Stop after measuring gets from a hundredth of the data and from all of it
+    #[arg(long)]
+    only_gets: bool,
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    program::run(async {
-        Box::pin(run(args.mib))
-            .await
-            .map_err(|error| error.to_string())
-    })
+    program::run(async { Box::pin(run(args)).await.map_err(|error| error.to_string()) })
 }
 
-async fn run(mib: u64) -> Outcome<()> {
+async fn run(args: Args) -> Outcome<()> {
     let (cluster, place) = (start(3).await?, tempfile::tempdir()?);
     let client = RawClient::new(
         &cluster.placements(),
@@ -53,27 +52,12 @@ async fn run(mib: u64) -> Outcome<()> {
             deadline: Duration::from_secs(120),
         },
     );
-    let create = format!("backup create {} --timeout 3600", place.path().display());
-    for part in [0..mib / 100, mib / 100..mib] {
-        let begun = Instant::now();
-        fill(&client, part.clone()).await;
-        let took = begun.elapsed();
-        await_rest(&cluster).await?;
-        let get = move |client: RawClient, random: u64| async move {
-            client
-                .get(key(random % (part.end * 1024).max(1)))
-                .await
-                .is_ok()
-        };
-        let (_cold, warm) = (
-            rate(&client, BRIEF, get).await,
-            rate(&client, BRIEF, get).await,
-        );
-        println!(
-            "{} MiB after {took:.0?} of writing: {warm:.0} gets a second",
-            part.end
-        );
+    let mib = args.mib;
+    fill_and_read(&cluster, &client, mib).await?;
+    if args.only_gets {
+        return Ok(());
     }
+    let create = format!("backup create {} --timeout 3600", place.path().display());
     println!(
         "puts during a backup / without: {:.3}",
         slowdown(&cluster, &client).await?
@@ -113,6 +97,31 @@ async fn run(mib: u64) -> Outcome<()> {
         println!(
             "restore into {stores} stores: {rate:.0} MiB/s each; {:.0?} with the check before",
             begun.elapsed()
+        );
+    }
+    Ok(())
+}
+
+/// Writes the data in two parts, and prints the rate of gets after each.
+async fn fill_and_read(cluster: &Cluster, client: &RawClient, mib: u64) -> Outcome<()> {
+    for part in [0..mib / 100, mib / 100..mib] {
+        let begun = Instant::now();
+        fill(client, part.clone()).await;
+        let took = begun.elapsed();
+        await_rest(cluster).await?;
+        let get = move |client: RawClient, random: u64| async move {
+            client
+                .get(key(random % (part.end * 1024).max(1)))
+                .await
+                .is_ok()
+        };
+        let (_cold, warm) = (
+            rate(client, BRIEF, get).await,
+            rate(client, BRIEF, get).await,
+        );
+        println!(
+            "{} MiB after {took:.0?} of writing: {warm:.0} gets a second",
+            part.end
         );
     }
     Ok(())
