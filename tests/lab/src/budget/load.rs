@@ -42,7 +42,7 @@ impl Load {
         Ok(Load::Bench(Box::new(Bench::start(cluster, workload)?)))
     }
 
-    /// Starts GETs of existing keys. Each connection sends `depth` at once and awaits their replies.
+    /// Starts GETs of existing keys. Each connection sends `depth` at once and awaits the replies.
     pub(super) async fn redis(address: &str, depth: usize) -> io::Result<Load> {
         let get = |number| resp::command(&[b"GET", bench::key(number).as_bytes()]);
         let commands: Arc<[Vec<u8>]> = (0..KEYS).map(get).collect();

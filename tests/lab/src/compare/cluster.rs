@@ -2,9 +2,9 @@
 //! and Kvrocks.
 //!
 //! In each round, every system starts empty on the same disk and runs the same workloads, with the
-//! same number of callers and the same keys and values. Each caller makes one call, or one pipeline,
-//! at a time. Writes are acknowledged once they are synced, on a majority of the replicas if there
-//! are three. Reads see the latest write. Only one system runs at a time.
+//! same number of callers and the same keys and values. Each caller makes one call, or one
+//! pipeline, at a time. Writes are acknowledged once they are synced, on a majority of the replicas
+//! if there are three. Reads see the latest write. Only one system runs at a time.
 
 mod data;
 mod disk;
