@@ -5,6 +5,8 @@
 //! small ones of the same total size, and the others wait. Memory then cannot grow much further,
 //! and requests make progress even if usage never drops.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,8 +21,15 @@ use crate::spawn::Tasks;
 
 use super::{Shares, allocator};
 
-/// Interval between two samples of resident memory.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Minimum and maximum interval between two samples of resident memory.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const LOOK_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// The fastest growth that the interval allows for, in bytes per millisecond.
+const GROWTH_MAX: u64 = 4 << 20;
+
+/// The file whose first fields, in pages, are: total size, resident, resident and file-backed.
+const STATM: &str = "/proc/self/statm";
 
 /// Minimum unused budget at which requests start to wait, in bytes. Requests in flight still
 /// allocate, and a container also counts the executable and the socket buffers.
@@ -73,11 +82,15 @@ impl Memory {
         allocator::fit_to(self.budget);
         let memory = self.clone();
         tasks.spawn_lasting("memory", async move {
-            let mut looks = tokio::time::interval(LOOK_INTERVAL);
+            let mut statm = None;
             while !stop.is_requested() {
-                looks.tick().await;
-                if let Some(resident) = resident_bytes() {
+                statm = statm.or_else(|| File::open(STATM).ok());
+                if let Some(resident) = statm.as_ref().and_then(read_resident) {
                     memory.note(resident);
+                }
+                tokio::select! {
+                    () = tokio::time::sleep(memory.look_interval()) => {}
+                    () = stop.requested() => {}
                 }
             }
         });
@@ -138,6 +151,12 @@ impl Memory {
         let _ = changes.wait_for(|is_short| !is_short).await;
     }
 
+    /// Returns the time before which memory cannot become low.
+    fn look_interval(&self) -> Duration {
+        let room = self.short_from.saturating_sub(self.resident());
+        Duration::from_millis(room / GROWTH_MAX).clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX)
+    }
+
     fn note(&self, resident: u64) {
         self.resident.store(resident, Ordering::Relaxed);
         let is_short = self.is_short();
@@ -148,8 +167,13 @@ impl Memory {
 
 /// Returns the process's resident memory in bytes, excluding reclaimable file-backed pages.
 pub fn resident_bytes() -> Option<u64> {
-    // The first fields, in pages, are: total size, resident, resident and file-backed.
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    read_resident(&File::open(STATM).ok()?)
+}
+
+fn read_resident(statm: &File) -> Option<u64> {
+    let mut bytes = [0; 256];
+    let len = statm.read_at(&mut bytes, 0).ok()?;
+    let text = std::str::from_utf8(&bytes[..len]).ok()?;
     let mut fields = text.split_whitespace().skip(1);
     let resident: u64 = fields.next()?.parse().ok()?;
     let shared: u64 = fields.next()?.parse().ok()?;
